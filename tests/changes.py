@@ -10,6 +10,7 @@ import re
 import subprocess
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from consilium.appkit import plugins
@@ -25,6 +26,15 @@ PAGE_CHECKS = (
 )
 KERNEL_PAGES = ("consensus/README.md", "node/README.md", "p2p/README.md", "storage/README.md")
 KERNEL_CHECKS = "tests/architecture/test_kernel.py"
+APPLICATION_CHECKS = "tests/architecture/test_applications.py"
+CLUSTER_TESTS = {
+    "node/backup/": ("test_backup.py",),
+    "node/custody/": ("test_erasure.py", "test_resharing.py"),
+    "src/consilium/database/": ("test_database_faults.py",),
+    "src/consilium/gateway/": ("test_authorization_gate.py", "test_fhir_endpoint.py", "test_fhir_writing.py"),
+    "src/consilium/ingest/": ("test_bulk_import.py", "test_messages.py"),
+}
+"""The main tests in tests/cluster for a folder. All cluster tests together would exceed the budget of ten minutes."""
 GIT_TIMEOUT_S = 60
 
 
@@ -54,7 +64,7 @@ def _page(path: str) -> Selection:
     elif name == "README.md":
         readers = _test_files_that_contain(f'PROJECT / "{path}"', "tests")
     else:
-        readers = _test_files_that_contain(name, "tests")
+        readers = _test_files_that_contain(f'{name}"', "tests", "scripts")  # The quote skips mere mentions.
     return Selection(
         "documentation: its links and examples, and the tests that name the page",
         _in_all_tiers(*PAGE_CHECKS, *readers),
@@ -70,7 +80,14 @@ def _application(path: str, name: str) -> Selection:
     reason = f"the application {name}: its tests"
     if users:
         reason += f", and those of the applications that use its hooks ({', '.join(users)})"
-    return Selection(reason, _in_all_tiers(*(f"{APPLICATIONS}/{owner}/tests" for owner in (name, *users))))
+    importers = _application_tests_that_contain(f"consilium.applications.{name}")
+    return Selection(
+        f"{reason}; also the fast tests of the layout, and of applications that import it",
+        (
+            *_in_all_tiers(*(f"{APPLICATIONS}/{owner}/tests" for owner in (name, *users))),
+            *((DEFAULT, test_file) for test_file in (APPLICATION_CHECKS, *importers)),
+        ),
+    )
 
 
 def _kernel(path: str, package: str) -> Selection:
@@ -81,15 +98,26 @@ def _kernel(path: str, package: str) -> Selection:
 
 
 def _package(path: str, package: str) -> Selection:
+    cluster_tests = [
+        f"tests/cluster/{name}"
+        for folder, names in CLUSTER_TESTS.items()
+        if path.startswith(folder)
+        for name in names
+    ]
     return Selection(
-        f"the package {package}: the default tier, and the package's integration tests",
-        ((DEFAULT, WHOLE_TIER), (INTEGRATION, f"tests/unit/{package}")),
+        f"the package {package}: the default tier, the package's integration tests, and at most its main cluster tests",
+        (
+            (DEFAULT, WHOLE_TIER),
+            *((INTEGRATION, test_path) for test_path in (f"tests/unit/{package}", *cluster_tests)),
+        ),
     )
 
 
 def _browser_code(path: str) -> Selection:
+    application_tests = _application_tests_that_contain("tests.web", "tests.portal")
     return Selection(
-        "browser code: its tests in Node.js and in the browser", _in_all_tiers("tests/web", "tests/portal")
+        "browser code: its tests in Node.js and in the browser, and those of the applications",
+        _in_all_tiers("tests/web", "tests/portal", *application_tests),
     )
 
 
@@ -165,15 +193,29 @@ def _git(root: Path, *arguments: str) -> str:
     return process.stdout
 
 
-def _test_files_that_contain(text: str, folder: str) -> list[str]:
-    """Return the test files in a folder that contain a text, or that import a fixture module that does."""
-    sources = {file: file.read_text("utf-8") for file in (PROJECT / folder).rglob("*.py")}
+def _application_tests_that_contain(*texts: str) -> list[str]:
+    folders = [str(folder.relative_to(PROJECT)) for folder in (PROJECT / APPLICATIONS).glob("*/tests")]
+    return sorted({file for text in texts for file in _test_files_that_contain(text, *folders)})
+
+
+def _test_files_that_contain(text: str, *folders: str) -> list[str]:
+    """Return the test files in some folders that contain a text, or that import a helper module that does."""
+    sources = {file: source for folder in folders for file, source in _sources(folder).items()}
     pending = [file for file, source in sources.items() if text in source]
     readers = set(pending)
     while pending:
-        if not (module := pending.pop()).stem.endswith("_fixtures"):
+        if (helper := pending.pop()).name.startswith("test_"):
             continue
-        importers = {file for file, source in sources.items() if module.stem in source}
+        package = re.escape(".".join(helper.parent.relative_to(PROJECT).parts).removeprefix("src."))
+        imports_helper = re.compile(rf"from {package}(\.| import (\([^)]*|.*)\b){helper.stem}\b").search
+        importers = {
+            file for file, source in sources.items() if helper.stem in source and imports_helper(source)
+        }
         pending += importers - readers
         readers |= importers
     return sorted(str(file.relative_to(PROJECT)) for file in readers if file.name.startswith("test_"))
+
+
+@cache
+def _sources(folder: str) -> dict[Path, str]:
+    return {file: file.read_text("utf-8") for file in (PROJECT / folder).rglob("*.py")}

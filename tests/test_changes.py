@@ -15,9 +15,32 @@ def plan(*paths):
 
 
 def test_a_change_to_an_application_selects_its_own_tests_in_every_tier():
+    own_tests = "src/consilium/applications/timestamps/tests"
     assert plan("src/consilium/applications/timestamps/manifest.py") == {
-        key: ["src/consilium/applications/timestamps/tests"] for key in changes.TIERS
+        "default": [own_tests, changes.APPLICATION_CHECKS],
+        "integration": [own_tests],
+        "safety": [own_tests],
     }
+
+
+def test_a_change_to_an_application_selects_the_fast_tests_of_applications_that_import_it():
+    selected = plan(f"{changes.APPLICATIONS}/visit/tests/cases.py")
+    importer = f"{changes.APPLICATIONS}/agreements/tests/test_contract.py"
+    assert importer in selected["default"]
+    assert importer not in selected["integration"]
+
+
+def test_a_change_to_browser_code_selects_the_applications_browser_tests():
+    assert {"tests/web", "tests/portal", f"{CLAIMS}/tests/test_portal.py"} <= {
+        *plan("web/portal/new.ts")["integration"]
+    }
+
+
+def test_a_change_to_a_package_selects_its_main_cluster_tests():
+    assert "tests/cluster/test_resharing.py" in plan("node/custody/new.py")["integration"]
+    for folder, names in changes.CLUSTER_TESTS.items():
+        assert (changes.PROJECT / folder).is_dir()
+        assert {f"tests/cluster/{name}" for name in names} <= {*plan(f"{folder}new.py")["integration"]}
 
 
 def test_a_change_to_an_application_also_selects_the_tests_of_its_hook_users():
@@ -41,7 +64,7 @@ def test_a_change_to_the_kernel_selects_all_default_and_safety_tests(path, packa
 
 
 @pytest.mark.parametrize(
-    ("path", "package"), [("src/consilium/gateway/gate/new.py", "gateway"), ("node/custody/new.py", "node")]
+    ("path", "package"), [("src/consilium/formats/fhir/new.py", "formats"), ("node/rpc/new.py", "node")]
 )
 def test_a_change_outside_the_kernel_selects_default_tests_and_its_own_integration_tests(path, package):
     assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"]}
@@ -58,6 +81,8 @@ def test_a_documentation_change_selects_the_link_checks_and_the_tests_of_its_exa
     [
         ("consensus/README.md", "tests/architecture/test_kernel.py"),
         ("docs/guides/operators/runbook.md", "tests/cluster/test_quorum_recovery.py"),
+        ("docs/reference/access-table.md", "tests/cluster/access_table/test_access_table.py"),
+        ("docs/guides/operators/backup.md", "tests/unit/scripts/test_deployment_guide.py"),
         (f"{CLAIMS}/model/plans/README.md", f"{CLAIMS}/tests/test_terms.py"),
     ],
 )
