@@ -109,6 +109,17 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: (-_allowed_s(item), _shared_networks(item)))
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Give each xdist worker a share of the long tests, unless the order is random."""
+    from tests.scheduling import deal_out
+    from tests.tiers import SEED
+
+    worker_count = getattr(session.config, "workerinput", {}).get("workercount", 1)
+    if worker_count > 1 and session.config.stash[SEED] is None:
+        session.items[:] = deal_out(session.items, worker_count, is_long=lambda item: _allowed_s(item) > 0)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
     """Keep the garbage collector away from the collected tests and modules, because they live until the end."""
