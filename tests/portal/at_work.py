@@ -44,5 +44,6 @@ async def log_in(visitor: Visitor, cluster: Any, index: int, name: str) -> None:
 
 async def lock(visitor: Visitor) -> None:
     """Lock a staff member's page, and wait until it has saved their drafts and revoked their login."""
+    visitor.is_locked = True
     async with visitor.page.expect_response("**/smart/revoke"):
         await visitor.page.get_by_role("button", name="Lock", exact=True).click()

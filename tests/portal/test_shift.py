@@ -9,7 +9,7 @@ import pytest
 
 from consilium.client.wallet import Wallet
 from consilium.contracts.people.sessions import SESSIONS
-from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.at_work import endpoint_with, lock, log_in
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -26,7 +26,7 @@ async def test_a_shift_ends_when_the_screen_is_locked(one_node: Any, visitor: Vi
             return 0 if found is None else len(found.keys)
 
         assert await keys() == 2  # the browser's, and the endpoint's
-        await visitor.page.get_by_role("button", name="Lock", exact=True).click()
+        await lock(visitor)
         await visitor.page.get_by_role("button", name="I work here").wait_for()
         async with asyncio.timeout(30):
             while True:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from collections.abc import Callable, Sequence
 from functools import cache
@@ -74,6 +75,8 @@ class Visitor:
     def __init__(self, page: Page, folder: Path) -> None:
         self.page = page
         self.complaints: list[str] = []
+        self.is_locked = False
+        """Whether the page has revoked its login. A refresh that was already on its way then gets status 401."""
         self._folder = folder
         self._cluster: Any = None
         self._saves_data = False
@@ -85,7 +88,10 @@ class Visitor:
         origin = "/".join(message.location["url"].split("/")[:3])
         if message.text.startswith("Failed to load resource") and origin in STOPPED_ENDPOINTS:
             return
+        if self.is_locked and "status of 401" in message.text:
+            return
         if message.type in ("error", "warning"):
+            logging.getLogger(__name__).warning("%s: %s", message.location["url"], message.text)
             self.complaints.append(message.text)
 
     async def somebody_else(self) -> Visitor:
@@ -123,6 +129,7 @@ class Visitor:
             address = f"http://localhost:{port}"
         await self.save_data()
         await self.page.goto(address)
+        self.is_locked = False
         await self.page.locator("h1").wait_for()
 
     async def log_in(self, cluster: Any, wallet: Wallet, page: str = "") -> None:
