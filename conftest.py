@@ -34,10 +34,10 @@ if TYPE_CHECKING:
     from tests.portal.browsers import Browsers
 
 pytest_plugins = [
-    "tests.tiers",
-    "tests.isolation",
-    "tests.databases",
-    "tests.small_networks",
+    "tests.support.running.tiers",
+    "tests.support.running.isolation",
+    "tests.support.databases",
+    "tests.support.small_networks",
     "tests.conformance.fixtures",
 ]
 
@@ -112,8 +112,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Give each xdist worker a share of the long tests, unless the order is random."""
-    from tests.scheduling import deal_out
-    from tests.tiers import SEED
+    from tests.support.running.scheduling import deal_out
+    from tests.support.running.tiers import SEED
 
     worker_count = getattr(session.config, "workerinput", {}).get("workercount", 1)
     if worker_count > 1 and session.config.stash[SEED] is None:

@@ -1,9 +1,9 @@
-# scripts/site builds this site in strict mode. scripts/_site.py adds the pages that are outside docs/, and the SDK reference.
+# scripts/site builds this site in strict mode. scripts/tooling/docs/site_hooks.py adds the pages that are outside docs/, and the SDK reference.
 site_name: Consilium
 site_description: A permissioned ledger for health records
 site_dir: build/site
 use_directory_urls: false
-hooks: [scripts/_site.py]
+hooks: [scripts/tooling/docs/site_hooks.py]
 
 theme:
   name: material

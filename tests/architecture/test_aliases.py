@@ -12,7 +12,7 @@ import pytest
 
 from consilium._aliases import ALIASES, PACKAGES
 from tests.architecture.rules import PROJECT, parse, product_files, source_of, statements
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 
 @for_each("alias", sorted(ALIASES))

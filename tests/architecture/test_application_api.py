@@ -9,7 +9,7 @@ import pytest
 
 from consilium.appkit import plugins
 from consilium.cli.application.scaffold import TEMPLATES
-from scripts.tables.application_api import API_MODULES, members
+from scripts.tooling.docs.application_api import API_MODULES, members
 from tests.architecture.rules import walk
 
 

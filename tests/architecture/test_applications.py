@@ -8,7 +8,7 @@ import pytest
 
 from consilium.appkit import hooks, plugins
 from tests.architecture.rules import PROJECT, files_matching, parse, statements, walk
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 ENTRY_POINTS = {"manifest", "cli", "routes", "demo", "hooks", "privacy"}
 LAYERS = {"workflows", "client", "database", "formats", "model", "contract", "errors"}

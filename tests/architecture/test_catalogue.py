@@ -12,9 +12,9 @@ import pytest
 from consilium.appkit import contract_digests, plugins
 from consilium.cli.error_catalogue import MODULES, load_all
 from consilium.contracts.kernel.operation import Refusal
-from scripts.tables.handlers import outcomes
+from scripts.tooling.docs.handlers import outcomes
 from tests.architecture.rules import FLOORS, PACKAGE, agreed_files, parse, product_files, source_of, walk
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
 QUOTED = re.compile(rf"""["']({CODE.pattern})["']""")

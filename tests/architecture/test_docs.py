@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.architecture.docs_fixtures import CODE, _anchors
 from tests.architecture.rules import FLOORS, PACKAGE, PROJECT
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 PAGES = sorted(
     page

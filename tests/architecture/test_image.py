@@ -11,7 +11,12 @@ def test_dockerignore_includes_everything_that_the_image_copies() -> None:
     given = set(re.findall(r"^!(\S+)$", (PROJECT / ".dockerignore").read_text("utf-8"), re.M))
     packages = {one.name for one in (PROJECT / "src" / "consilium").iterdir() if one.is_symlink()}
     recipe = (PROJECT / "Dockerfile").read_text("utf-8")
-    builds = {"scripts/_extension.py", "scripts/_portal.py", "scripts/_wheel.py", "web"}
+    builds = {
+        "scripts/tooling/distribution/extension_build.py",
+        "scripts/tooling/distribution/portal_build.py",
+        "scripts/tooling/distribution/wheel_hook.py",
+        "web",
+    }
     assert given >= packages | builds | {
         "src",
         "pyproject.toml",

@@ -9,7 +9,7 @@ import typer.main
 from consilium.cli.main import app
 from tests.architecture.docs_fixtures import CODE
 from tests.architecture.rules import PROJECT
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 GENERATED = re.compile(r"<!-- written by scripts/docs: .*?<!-- end -->", re.DOTALL)
 MANUAL = sorted(

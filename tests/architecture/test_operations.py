@@ -16,7 +16,7 @@ from consilium.cli.main import app
 from consilium.cli.operations import COMMANDS
 from consilium.contracts.kernel.key_uses import VOTING, use_of
 from consilium.contracts.registry import CONTRACTS
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 SHARED = sorted(spec.name for contract in CONTRACTS for spec in contract.operations)
 OF_APPLICATIONS = sorted(spec.name for contract in plugins.contracts() for spec in contract.operations)

@@ -5,7 +5,7 @@ import pytest
 from consilium.appkit import plugins
 from consilium.testkit.simulation.declarations import load_catalogue
 from tests.architecture.rules import PACKAGE
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 BUNDLED = [name for name in plugins.names() if (PACKAGE / "applications" / name / "manifest.py").is_file()]
 ADVICE = 'See "Add an application\'s actions" in docs/internals/simulation.md.'

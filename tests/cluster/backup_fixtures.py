@@ -6,7 +6,7 @@ import asyncio
 import json
 from typing import Any
 
-from tests import preloaded
+from tests.support.running import preloaded
 
 COMMAND_TIMEOUT_S = 60.0
 

@@ -8,7 +8,7 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from tests.cluster.erasure_buckets_fixtures import KEY, SECRET
-from tests.object_server import make_bucket, object_server
+from tests.support.servers.object_server import make_bucket, object_server
 
 VAULT, BACKUPS = "vault", "backups"
 

@@ -50,8 +50,8 @@ from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.cluster.following_fixtures import Killed
 from tests.cluster.own_records_fixtures import PASSPHRASE
 from tests.cluster.walkthroughs import Walker, append
-from tests.hospital_server import Hospital, running
-from tests.notification_servers import Device
+from tests.support.servers.hospital_server import Hospital, running
+from tests.support.servers.notification_servers import Device
 from tests.unit.ingest.readers.hl7v2.messages import admission
 
 CLINIC, PAYER, PHARMACY, BANK = "node-0", "node-1", "node-2", "node-3"

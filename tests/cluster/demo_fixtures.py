@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import preloaded
+from tests.support.running import preloaded
 
 COLUMNS = 80
 

@@ -11,7 +11,7 @@ import pytest
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.s3 import name_of
 from tests.cluster.erasure_needles import Needles
-from tests.object_server import make_bucket, object_server
+from tests.support.servers.object_server import make_bucket, object_server
 
 BUCKET, KEY, SECRET = "envelopes", "key", "secret"
 

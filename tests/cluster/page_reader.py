@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from tests import preloaded
+from tests.support.running import preloaded
 
 COMMAND_TIMEOUT_S = 120
 

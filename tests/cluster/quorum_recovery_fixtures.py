@@ -12,9 +12,9 @@ from consilium.cli.main import app
 from consilium.client.operations.network import operators
 from consilium.client.wallet.file import LOCAL_COST, Wallet, save
 from consilium.runtime.files import SECRET_MODE, write_atomically
-from tests import preloaded
 from tests.cluster.founded_network import command, session_at, wait_status
 from tests.cluster.runbook_fixtures import blocks
+from tests.support.running import preloaded
 
 RECOVER, CONFIRM, DIVERGED = "Recover the network", "Confirm a recovery", "A node that missed a recovery"
 

@@ -13,9 +13,9 @@ import pytest
 from consilium.cli.identity.keys import NEW_VARIABLE
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
-from tests import preloaded
 from tests.architecture.rules import PROJECT
 from tests.cluster.server_room import CLOCK_FILE
+from tests.support.running import preloaded
 
 PAGE = (PROJECT / "docs/guides/operators/runbook.md").read_text(encoding="utf-8")
 SECTIONS = dict(re.findall(r"^## (.+?)\n(.*?)(?=^## |\Z)", PAGE, re.DOTALL | re.MULTILINE))

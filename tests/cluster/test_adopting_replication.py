@@ -25,7 +25,7 @@ from consilium.node.stores.disk import SHARES_FOLDER, replace_lost_stores
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.resharing_fixtures import PASSPHRASE, PATIENT, wait_repaired
-from tests.copying import released
+from tests.support.copying import released
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

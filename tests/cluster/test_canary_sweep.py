@@ -38,7 +38,7 @@ from tests.cluster.canary_search import (
 from tests.cluster.erasure_fixtures import until
 from tests.cluster.founded_network import command
 from tests.cluster.own_records_fixtures import PASSPHRASE
-from tests.notification_servers import notification_servers
+from tests.support.servers.notification_servers import notification_servers
 
 DISCLOSURES = {
     ("claims", "HPAYMT"),

@@ -25,8 +25,8 @@ from consilium.ingest.importer import open_chart
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
-from tests.certificates import self_signed
 from tests.cluster.load import RESUME_S_MAX, Load
+from tests.support.servers.certificates import self_signed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 

@@ -27,7 +27,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import Gateway
 from tests.cluster.database_faults_fixtures import acknowledgement
 from tests.cluster.load_balancer import balanced_endpoint_of
-from tests.databases import REPLICATION_SETTINGS, running_postgresql
+from tests.support.databases import REPLICATION_SETTINGS, running_postgresql
 from tests.unit.ingest.readers.hl7v2 import messages
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]

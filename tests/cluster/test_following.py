@@ -15,10 +15,10 @@ import aiohttp
 from consilium.appkit.cli.patient_lists import patients_in
 from consilium.config.simulated_clock import clock_environment
 from consilium.testkit.local_cluster import LocalCluster
-from tests import hospital_server
 from tests.cluster.desk import Desk
 from tests.cluster.following_fixtures import Killed
-from tests.hospital_server import Hospital
+from tests.support.servers import hospital_server
+from tests.support.servers.hospital_server import Hospital
 
 KILLS = 10
 PATIENTS = 3

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.copying import PROJECT, program_with
+from tests.support.copying import PROJECT, program_with
 
 SAMPLES = PROJECT / "tests" / "unit" / "contracts" / "samples"
 

@@ -13,10 +13,10 @@ import pytest
 from consilium.cli.doctor import host_checks
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
-from tests import preloaded
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.founded_network import wait_visible
 from tests.cluster.governance_commands_fixtures import run
+from tests.support.running import preloaded
 
 pytestmark = pytest.mark.cluster
 

@@ -16,9 +16,9 @@ from consilium.node.consensus.rule_watch import SILENT_BEFORE_MS
 from consilium.node.membership.genesis import ceremony
 from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
-from tests import preloaded
 from tests.cluster.upgrade_fixtures import forget_empty_sections, node_of
-from tests.copying import released
+from tests.support.copying import released
+from tests.support.running import preloaded
 
 APPLICATION = "timestamps"
 OLD_NODE = 3

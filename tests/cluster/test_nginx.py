@@ -13,9 +13,9 @@ import aiohttp
 
 from consilium.client.rpc import RpcClient
 from consilium.testkit.local_cluster import LocalCluster
-from tests.certificates import self_signed
 from tests.cluster.endpoint import endpoint_of
-from tests.deployed import nginx_for, program
+from tests.support.deployed import nginx_for, program
+from tests.support.servers.certificates import self_signed
 
 RECORDS, FHIR = "records.st-anna.example", "fhir.st-anna.example"
 START_S = 60.0

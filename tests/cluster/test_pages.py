@@ -30,8 +30,8 @@ from consilium.client.session import Session
 from consilium.config.simulated_clock import clock_environment
 from consilium.testkit.shared_cluster import SharedCluster
 from consilium.testkit.synthetic.patients import generate_bundle
-from tests import preloaded
 from tests.architecture.rules import PROJECT
+from tests.support.running import preloaded
 
 PASSPHRASE = "a sentence of several words"
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)

@@ -18,8 +18,8 @@ import pytest
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
-from tests import preloaded
 from tests.cluster.founded_network import wait_visible
+from tests.support.running import preloaded
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 

@@ -18,8 +18,8 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.founded_network import run, wait_visible
 from tests.cluster.page_reader import PageReader
-from tests.plugin_packages import edit, site  # noqa: F401
-from tests.preloaded import CONSOLE_SCRIPT
+from tests.support.plugin_packages import edit, site  # noqa: F401
+from tests.support.running.preloaded import CONSOLE_SCRIPT
 
 PIP = ("-m", "pip", "--disable-pip-version-check", "--no-cache-dir")
 OFFLINE = ("--no-index", "--no-deps")

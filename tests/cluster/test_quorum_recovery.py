@@ -17,7 +17,7 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.stores.disk import request_staging
 from consilium.testkit.cluster import processes
 from consilium.testkit.local_cluster import LocalCluster
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.architecture.rules import PROJECT
 from tests.cluster.deployed_network_fixtures import NAMES, import_chart, permit
 from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy, wait_status
@@ -34,7 +34,7 @@ from tests.cluster.quorum_recovery_fixtures import (
 from tests.cluster.runbook_fixtures import SET_UP_BACKUPS, as_shown, blocks
 from tests.cluster.snapshots_fixtures import SETTINGS, held
 from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
-from tests.copying import released
+from tests.support.copying import released
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -215,7 +215,9 @@ async def verified_in_browser(receipts, genesis, scratch):
     file = scratch / "receipts.json"
     file.write_text(json.dumps({"genesis": {"own": genesis.read_text()}, "receipts": entries}))
     script = (PROJECT / "tests/web/receipts.mjs", PROJECT / "web/receipt.js", file, "1000000")
-    process = await asyncio.create_subprocess_exec(_portal.node(), *script, stdout=asyncio.subprocess.PIPE)
+    process = await asyncio.create_subprocess_exec(
+        portal_build.node(), *script, stdout=asyncio.subprocess.PIPE
+    )
     return [one["proves"]["key"] for one in json.loads((await process.communicate())[0])]
 
 

@@ -20,7 +20,7 @@ from consilium.testkit.cluster.processes import LOG_FILE, PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.server_room import CLOCK_FILE, HELD_FILE
 from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
-from tests.copying import released
+from tests.support.copying import released
 
 PROCESS = Path(__file__).parent / "server_room.py"
 RAW = b'{"resourceType": "Observation"}'

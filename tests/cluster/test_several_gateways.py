@@ -24,7 +24,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_at, gateway_command
 from tests.cluster.fhir_endpoint_fixtures import HOSPITAL, Ward
 from tests.cluster.several_gateways_fixtures import FHIR, SITE, WAIT_S, Balancer, create, log_in, result
-from tests.databases import running_postgresql
+from tests.support.databases import running_postgresql
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 from tests.unit.gateway.subscriptions.desk import hook, said
 

@@ -27,7 +27,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.load import Load, until
 from tests.cluster.newcomers import until_base
 from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
-from tests.copying import program_with, released
+from tests.support.copying import program_with, released
 
 NAME = "remedy"
 """What the new application is called: recovery, copied."""

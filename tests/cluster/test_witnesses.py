@@ -23,7 +23,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import load_node_key
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.witness import SecondHistory, backdated, policy_text
-from tests.outside_witnesses import UNTIL_READY, Litewitness, OpensslAuthority, serving
+from tests.support.servers.outside_witnesses import UNTIL_READY, Litewitness, OpensslAuthority, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

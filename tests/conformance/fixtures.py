@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.conformance import tools, validator
 
 TIMEOUT_S = 300
@@ -45,6 +45,6 @@ def fhir_validator(
 def node_tools() -> tuple[Path, dict[str, str]]:
     """Provide Node.js, and an environment in which `require` finds the packages of package.json."""
     try:
-        return _portal.node(), tools.node_environment()
-    except _portal.CannotBuild as error:
+        return portal_build.node(), tools.node_environment()
+    except portal_build.CannotBuild as error:
         pytest.skip(str(error))

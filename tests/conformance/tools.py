@@ -19,7 +19,7 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 
 HERE = Path(__file__).parent
 INSTALL_TIMEOUT_S = 600
@@ -154,7 +154,7 @@ def _cached(name: str, pins: bytes, install: Callable[[Path], None]) -> Path:
 
 
 def _npm(folder: Path, *arguments: str) -> None:
-    node = _portal.node()
+    node = portal_build.node()
     _run(folder, str(node), str(node.parents[1] / "lib/node_modules/npm/bin/npm-cli.js"), *arguments)
 
 
@@ -176,7 +176,7 @@ def main() -> int:
             print(f"The conformance tests that need Java will be skipped. {reason}", file=sys.stderr)
         else:
             java_libraries()
-    except (InstallationError, _portal.CannotBuild, subprocess.TimeoutExpired) as error:
+    except (InstallationError, portal_build.CannotBuild, subprocess.TimeoutExpired) as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
     return 0

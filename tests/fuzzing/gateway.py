@@ -23,10 +23,10 @@ from consilium.appkit.routes import FhirOperation
 from consilium.formats.fhir import xml
 from consilium.gateway.oversight.routes import with_built_in
 from consilium.gateway.rest.route_classes import ROUTE_CLASSES
-from tests import fhir_generator
 from tests.fuzzing import samples, values
 from tests.fuzzing.client import FORM, Client, form_of
 from tests.fuzzing.hospital import SERVICE, Request
+from tests.support import fhir_generator
 
 PACKAGE: Final = Path(consilium.__file__).parent
 METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.gateway_clients.clinic import Clinic, opened
 
 HERE = Path(__file__).parent
@@ -25,7 +25,7 @@ async def clinic() -> AsyncIterator[Clinic]:
 def npm_clients() -> Path:
     """The folder with the packages of `package-lock.json`, installed where they are missing."""
     try:
-        _portal.install(folder=HERE)
-    except _portal.CannotBuild as error:
+        portal_build.install(folder=HERE)
+    except portal_build.CannotBuild as error:
         pytest.skip(f"no clients from npm: {error}")
     return HERE

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.gateway_clients import clients_in_python
 from tests.gateway_clients.clinic import RECORDS, Clinic
 
@@ -21,7 +21,7 @@ TIMEOUT_S = 60
 async def node(folder: Path, script: str, clinic: Clinic) -> Any:
     """What a script of this folder prints of the chart."""
     process = await asyncio.create_subprocess_exec(
-        str(_portal.node()),
+        str(portal_build.node()),
         *(script, clinic.endpoint.url, clinic.endpoint.token, clinic.patient),
         cwd=folder,
         stdout=asyncio.subprocess.PIPE,

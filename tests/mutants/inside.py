@@ -16,6 +16,10 @@ OUTSIDE = 97
 """The exit code where the copy would not be what runs."""
 MEMORY_BYTES_MAX = 4 << 30
 """A fault that takes memory without end must not take the machine."""
+SCRIPTS = {
+    "simulate": "scripts.tooling.simulation.schedules",
+    "simulate_network": "scripts.tooling.simulation.stories",
+}
 
 
 def main() -> int:
@@ -36,10 +40,9 @@ def main() -> int:
         import pytest
 
         return int(pytest.main(arguments))
-    script = str(root / "scripts" / f"_{what}.py")
-    sys.argv = [script, *arguments]
+    sys.argv = [what, *arguments]
     try:
-        runpy.run_path(script, run_name="__main__")
+        runpy.run_module(SCRIPTS[what], run_name="__main__", alter_sys=True)
     except SystemExit as end:
         return int(end.code or 0)
     return 0

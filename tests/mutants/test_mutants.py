@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _mutants
+from scripts.tooling.testing import mutation
 from tests.mutants.catalogue import Mutant, at_random, by_hand, chosen, drawn_files, equivalents
 from tests.mutants.ground import PROJECT, Ground, Suite, suites_for
 from tests.mutants.operators import draw, every, places
@@ -160,8 +160,8 @@ FIRED_TWICE = ("        del self._deadlines_ms[kind]\n        return True, []", 
 
 @pytest.mark.integration
 def test_a_mutant_that_fails_a_test_is_killed(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_mutants, "suites_for", lambda file: pytest_of("test_a_timer_fires_once_at_its_time"))
-    result = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
+    monkeypatch.setattr(mutation, "suites_for", lambda file: pytest_of("test_a_timer_fires_once_at_its_time"))
+    result = mutation.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
     assert (result.suite.name, result.hung) == ("one", False)
     assert result.killer.endswith("::test_a_timer_fires_once_at_its_time")
     assert ground.read("consensus/timers.py") == (PROJECT / "consensus" / "timers.py").read_bytes()
@@ -170,9 +170,9 @@ def test_a_mutant_that_fails_a_test_is_killed(ground: Ground, monkeypatch: pytes
 @pytest.mark.integration
 def test_a_mutant_that_passes_the_tests_survives(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        _mutants, "suites_for", lambda file: pytest_of("test_no_timer_runs_while_the_host_commits")
+        mutation, "suites_for", lambda file: pytest_of("test_no_timer_runs_while_the_host_commits")
     )
-    result = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
+    result = mutation.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
     assert result.suite is None
     assert importlib.util.find_spec("consilium.consensus.timers") is not None
 

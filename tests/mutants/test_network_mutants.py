@@ -6,7 +6,7 @@ import pytest
 
 from consilium.testkit.simulation import declarations
 from tests.mutants.network import network_mutants
-from tests.suites import PROJECT, report_of
+from tests.support.suites import PROJECT, report_of
 
 
 def test_each_mutant_changes_the_source_and_names_existing_groups_and_an_invariant():

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.portal import mounted
 from tests.portal.browsers import Browsers
 from tests.portal.visitor import PICTURES, Visitor, new_context
@@ -64,10 +64,10 @@ def browser_program() -> str:
 def portal_is_built() -> None:
     """The pages that the cluster's nodes serve are those of this checkout. Scripts that do not build are a failure."""
     try:
-        _portal.install()
-    except _portal.CannotBuild as error:
+        portal_build.install()
+    except portal_build.CannotBuild as error:
         pytest.skip(f"the portal cannot be built: {error}")
-    _portal.build_if_outdated()
+    portal_build.build_if_outdated()
 
 
 @pytest_asyncio.fixture(loop_scope="session")
@@ -86,8 +86,8 @@ async def visitor(
 def chart_bundle(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder with the chart's components, built without the shell."""
     try:
-        _portal.install()
-    except _portal.CannotBuild as error:
+        portal_build.install()
+    except portal_build.CannotBuild as error:
         pytest.skip(f"the portal cannot be built: {error}")
     folder = tmp_path_factory.mktemp("chart")
     mounted.build_bundle(folder)

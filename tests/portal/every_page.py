@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 
 from playwright.async_api import expect
 
-from scripts._portal import APPLICATIONS, WEB
+from scripts.tooling.distribution.portal_build import APPLICATIONS, WEB
 from tests.portal.visitor import LAPTOP, NARROWEST, PATIENCE_MS, PHONE, POLL_MS, Visitor
 
 DESKTOP: Final = 1440

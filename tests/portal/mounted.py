@@ -10,7 +10,7 @@ from typing import Any
 
 from playwright.async_api import Browser, Locator
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.portal.visitor import Visitor
 
 NOW = "2026-12-26T12:00:00+01:00"
@@ -90,8 +90,8 @@ class MountedChart(Visitor):
 def build_bundle(folder: Path, script: str = "mounted.ts") -> None:
     """Bundle a script of this folder, and write it as `mounted.js` with `style.css` into `folder`."""
     entry = Path(__file__).with_name(script)
-    command = [str(_portal.node()), "--input-type=module", "--eval", BUILD, str(entry), str(folder)]
-    subprocess.run(command, cwd=_portal.WEB, check=True)
+    command = [str(portal_build.node()), "--input-type=module", "--eval", BUILD, str(entry), str(folder)]
+    subprocess.run(command, cwd=portal_build.WEB, check=True)
 
 
 async def open_page(browser: Browser, bundle: Path, folder: Path) -> MountedChart:

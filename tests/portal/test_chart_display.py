@@ -10,7 +10,7 @@ import pytest
 from playwright.async_api import expect
 
 from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 from tests.portal.mounted import Record
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
@@ -456,7 +456,7 @@ async def test_tabs_and_search_work_by_keyboard_and_survive_new_records(chart):
 
 async def test_every_resource_type_renders_in_every_tab(chart):
     types = json.loads(
-        (_portal.ROOT / "src" / "consilium" / "formats" / "fhir" / "fhir_r4.json").read_text("utf-8")
+        (portal_build.ROOT / "src" / "consilium" / "formats" / "fhir" / "fhir_r4.json").read_text("utf-8")
     )["types"]
     records = [
         {"resourceType": name}

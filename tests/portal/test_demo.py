@@ -25,13 +25,13 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import open_cluster
-from tests import preloaded
 from tests.portal.at_work import endpoint_with
 from tests.portal.demo import reopen, wait_for_login
 from tests.portal.every_page import ALL_VIEWS, TWO_VIEWS, PageSurvey, View, check_phone_menu
 from tests.portal.firefox import firefox, needs_firefox
 from tests.portal.guided_path import Browser, Chromium, GuidedPath
 from tests.portal.visitor import POLL_MS, SAVE_DATA, Visitor
+from tests.support.running import preloaded
 
 # Tests are sorted by their timeouts. With two timeouts, this module would run in two parts and start the demo twice.
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200)]

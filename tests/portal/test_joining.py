@@ -9,7 +9,7 @@ import pytest
 
 from consilium import sdk
 from consilium.client.wallet import recovery_words
-from scripts.benchmark.portal import BYTES_LOADED_SCRIPT
+from scripts.tooling.benchmark.portal import BYTES_LOADED_SCRIPT
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -14,7 +14,7 @@ from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import open_chart
 from consilium.testkit.local_cluster import LocalCluster
-from tests.notification_servers import notification_servers
+from tests.support.servers.notification_servers import notification_servers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 import pytest
 from playwright.async_api import Route
 
-from scripts._portal import BUILT
+from scripts.tooling.distribution.portal_build import BUILT
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

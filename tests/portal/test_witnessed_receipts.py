@@ -8,8 +8,8 @@ from consilium.client.witnessing.checkpoints import LOG_KEY, VerifierKey, origin
 from consilium.client.witnessing.time_authority import timestamp_request
 from consilium.ledger.genesis import genesis_to_json
 from consilium.node.portal.pages import single_file
-from tests.outside_witnesses import OpensslAuthority
 from tests.portal.oversight_page_fixtures import drop
+from tests.support.servers.outside_witnesses import OpensslAuthority
 from tests.unit.client.witnessing.cases import cases
 from tests.unit.ledger import receipts_world
 from tests.unit.ledger.world import key_of

@@ -21,7 +21,7 @@ from playwright.async_api import (
 )
 
 from consilium.client.wallet import Cost, Wallet
-from scripts._portal import WEB
+from scripts.tooling.distribution.portal_build import WEB
 
 PASSPHRASE: Final = "a sentence of several words"
 CHEAP: Final = Cost(passes=1, memory_bytes=8 * 1024)

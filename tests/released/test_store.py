@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from consilium import sdk
 from consilium.cli.main import app
 from consilium.client import wallet
-from scripts._unpack import unpack
+from scripts.tooling.distribution.archives import unpack
 from tests.released.corrected import broken
 
 HERE = Path(__file__).parent

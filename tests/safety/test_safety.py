@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.suites import report_of
+from tests.support.suites import report_of
 
 # A suite that hangs fails at this limit. No limit makes a suite stop early and pass.
 pytestmark = [pytest.mark.safety, pytest.mark.timeout(1200)]

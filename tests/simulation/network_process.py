@@ -11,7 +11,7 @@ import subprocess
 import sys
 from contextlib import redirect_stdout
 
-from tests.suites import PROJECT
+from tests.support.suites import PROJECT
 
 
 class NetworkSimulator:
@@ -47,7 +47,7 @@ class NetworkSimulator:
 
 
 def serve():
-    from scripts._simulate_network import main
+    from scripts.tooling.simulation.stories import main
 
     for options in sys.stdin:
         with redirect_stdout(io.StringIO()) as output:

@@ -16,7 +16,7 @@ from consilium.testkit.simulation.replacements import REPLACED
 from consilium.testkit.simulation.runner import Outcome
 from consilium.testkit.simulation.shrinking import investigate
 from tests.simulation.network_process import NetworkSimulator
-from tests.suites import PROJECT, report_of
+from tests.support.suites import PROJECT, report_of
 
 STORIES = sorted(Path(__file__).with_name("stories").glob("*.json"))
 FIXED_SEEDS = {

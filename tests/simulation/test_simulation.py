@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import os
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -23,8 +22,8 @@ from consilium.ledger.transaction import Operation
 from consilium.node.consensus.executor import SeenWindow
 from consilium.node.stores.promises import VoteLogWriter
 from consilium.storage.chain import Tip
-from scripts._simulate import regressions
-from tests.conftest import PROJECT
+from scripts.tooling import command_line
+from scripts.tooling.simulation.schedules import regressions
 from tests.simulation.attackers import CAST, StaleSealer
 from tests.simulation.checkers import Violated
 from tests.simulation.faults import crash, crash_at_effect, delay
@@ -87,7 +86,7 @@ def test_a_schedule_does_not_depend_on_how_fast_the_machine_is(monkeypatch: pyte
 def test_a_schedule_is_the_same_in_another_process_with_another_hash_seed() -> None:
     places = ["6 4", "5 7", f"{OBSERVED} 6"]
     traces = subprocess.run(
-        [sys.executable, str(PROJECT / "scripts" / "_simulate.py"), "--traces"],
+        [*command_line("simulation.schedules"), "--traces"],
         env={**os.environ, "PYTHONHASHSEED": "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"},
         input="\n".join(places[::-1]),
         capture_output=True,

@@ -2,8 +2,8 @@
 
 import pytest
 
-from scripts._deployment import missing_requirements
-from tests.suites import run
+from scripts.tooling.deployment.command import missing_requirements
+from tests.support.suites import run
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(3600)]
 

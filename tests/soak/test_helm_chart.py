@@ -12,8 +12,8 @@ import pytest
 
 from consilium.config.loader import load_config, write_config
 from consilium.config.strict import gateway_problems, node_problems
-from tests.deployed import DEPLOY
-from tests.kubernetes import control_plane
+from tests.support.deployed import DEPLOY
+from tests.support.servers.kubernetes import control_plane
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(600)]
 

@@ -4,7 +4,7 @@ import secrets
 
 import pytest
 
-from tests.suites import report_of, run
+from tests.support.suites import report_of, run
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(3600)]
 

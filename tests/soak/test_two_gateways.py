@@ -41,7 +41,7 @@ def test_every_application_with_routes_is_covered():
 
 @pytest.mark.parametrize("application", ROUTE_TESTS)
 def test_the_route_tests_pass(application):
-    options = ("-p", "tests.preloaded", "-p", "tests.two_gateways")
+    options = ("-p", "tests.support.running.preloaded", "-p", "tests.support.two_gateways")
     command = [sys.executable, "-m", "pytest", *options, *ROUTE_TESTS[application].split()]
     assert subprocess.run(command, cwd=PROJECT, check=False).returncode == 0
 

@@ -12,8 +12,8 @@ from consilium.client.crypto import boxes
 from consilium.ledger import crypto
 from consilium.ledger.crypto import Digest
 from consilium.ledger.errors import Refused
-from tests.compiled_path import needs_compiled
-from tests.signature_cases import compare
+from tests.support.compiled_path import needs_compiled
+from tests.support.signature_cases import compare
 
 
 def cases(document: Any) -> list[tuple[dict[str, Any], dict[str, Any]]]:

@@ -4,7 +4,7 @@ import json
 
 import msgspec
 
-from tests.clinical_vectors import NOW_MS
+from tests.support.clinical_vectors import NOW_MS
 
 ENCODER = msgspec.json.Encoder(decimal_format="number")
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from scripts import _portal
+from scripts.tooling.distribution import portal_build
 
 TIMEOUT_S = 100
 INSTALL_TIMEOUT_S = 90
@@ -23,8 +23,8 @@ RunNode = Callable[..., str]
 def node_program() -> Path:
     """The program of the pinned wheel, never another one that happens to be on the path."""
     try:
-        return _portal.node()
-    except _portal.CannotBuild as error:
+        return portal_build.node()
+    except portal_build.CannotBuild as error:
         pytest.skip(str(error))
 
 
@@ -55,8 +55,8 @@ def run_node(node_program: Path, tmp_path_factory: pytest.TempPathFactory) -> Ru
 def web_packages() -> None:
     """The packages of `web/package-lock.json`, installed where they are missing: it takes a few seconds."""
     try:
-        _portal.install(INSTALL_TIMEOUT_S)
-    except _portal.CannotBuild as error:
+        portal_build.install(INSTALL_TIMEOUT_S)
+    except portal_build.CannotBuild as error:
         pytest.skip(str(error))
 
 

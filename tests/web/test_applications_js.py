@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _portal
-from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
+from scripts.tooling.distribution import portal_build
+from tests.support.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 pytestmark = pytest.mark.integration
 
@@ -48,8 +48,8 @@ def _with_packages(web_packages: None) -> None:
 )
 def test_the_build_error_names_the_broken_application(files: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "built").mkdir()
-    with pytest.raises(_portal.CannotBuild, match="visits"):
-        _portal.build(tmp_path / "built", bring(tmp_path / "a", **files))
+    with pytest.raises(portal_build.CannotBuild, match="visits"):
+        portal_build.build(tmp_path / "built", bring(tmp_path / "a", **files))
     assert (tmp_path / "built").is_dir()  # what was there stays
 
 
@@ -57,11 +57,11 @@ def test_an_installed_plugin_brings_its_pages_styles_workers_types_and_error_tex
     built = tmp_path / "built"
     install_scaffold(site, "notary")
     edit(site / "consilium_notary/manifest.py", 'commands="cli",', 'commands="cli", portal="pages",')
-    with pytest.raises(_portal.CannotBuild, match="notary"):
-        _portal.build_installed(built)
+    with pytest.raises(portal_build.CannotBuild, match="notary"):
+        portal_build.build_installed(built)
     bring(tmp_path, index_js=INDEX, patient_js=PATIENT, workers__count_js=WORKER, style_css=STYLE)
     (tmp_path / "visits/portal").rename(site / "consilium_notary/pages")
-    _portal.build_installed(built)
+    portal_build.build_installed(built)
     assert "cs-notary-visits" in "".join(path.read_text("utf-8") for path in (built / "parts").glob("*.js"))
     assert ".notary-visits" in (built / "style.css").read_text("utf-8")
     assert "counted visits" in (built / "workers" / "notary-count.js").read_text("utf-8")

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from scripts import _bill_of_materials as materials
-from tests.suites import PROJECT
+from scripts.tooling.distribution import bill_of_materials as materials
+from tests.support.suites import PROJECT
 
 
 def test_the_npm_packages_include_indirect_dependencies_but_no_tools(web_packages):

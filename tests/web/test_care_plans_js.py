@@ -4,7 +4,7 @@ import json
 import subprocess
 from pathlib import Path
 
-from tests.suites import PROJECT
+from tests.support.suites import PROJECT
 
 
 def test_the_browser_reproduces_the_vectors_of_care_plans(node_program):

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from tests.clinical_vectors import load
-from tests.fhir_generator import ODD, PRIMITIVES, RESOURCES, TYPES, bound_codes, generate, members
+from tests.support.clinical_vectors import load
+from tests.support.fhir_generator import ODD, PRIMITIVES, RESOURCES, TYPES, bound_codes, generate, members
 from tests.web.clinical_charts import build, chart, texts
 
 MODIFIERS = load("modifiers")

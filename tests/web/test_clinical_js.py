@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
+from tests.support.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
 from tests.web.clinical_charts import build, chart, texts
 
 UNSUPPORTED = {"en": "This dosage cannot be summarised", "de": "Diese Dosierung lässt sich hier nicht"}

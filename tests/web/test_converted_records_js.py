@@ -9,7 +9,7 @@ from consilium.gateway.charts.records import ChartReader
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.responses import encode
 from consilium.ingest.review import items
-from tests.clinical_vectors import NOW_MS
+from tests.support.clinical_vectors import NOW_MS
 from tests.unit.gateway.review.review_service_fixtures import office  # noqa: F401 (fixture)
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting, opened  # noqa: F401 (fixtures)
 from tests.unit.ingest.readers import regimen_samples as samples

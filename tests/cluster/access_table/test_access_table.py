@@ -14,7 +14,7 @@ from tests.cluster.access_table.attempts import ATTEMPTS
 from tests.cluster.access_table.hospital import running_hospital
 from tests.cluster.access_table.ledger_classes import LEDGER_CLASSES
 from tests.cluster.access_table.page import ACTORS, read_rows
-from tests.databases import database as database, database_url as database_url
+from tests.support.databases import database as database, database_url as database_url
 from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 
 CONCURRENT_ATTEMPTS_MAX = 16

@@ -6,7 +6,6 @@ import json
 import os
 import random
 import subprocess
-import sys
 
 import pytest
 
@@ -14,7 +13,7 @@ from consilium.consensus import messages, replica, view_change
 from consilium.consensus.messages import Claim, Justification, ViewChange, prepared_at
 from consilium.consensus.promise import Promise, Votes, promise_view_change
 from consilium.consensus.view_change import Mandate, mandate
-from tests.conftest import PROJECT
+from scripts.tooling import command_line
 from tests.simulation.twins.half import Council, Cut, Half
 from tests.simulation.twins.portrait import Painter
 from tests.simulation.twins.sample import draw, read, run_plainly, write
@@ -64,8 +63,7 @@ def test_a_search_that_hits_the_state_limit_is_marked_incomplete() -> None:
 @pytest.mark.integration
 def test_a_search_gives_the_same_result_in_another_process_and_hash_seed() -> None:
     command = [
-        sys.executable,
-        str(PROJECT / "scripts" / "_twins.py"),
+        *command_line("simulation.twins"),
         "--views",
         "2",
         "--json",

@@ -18,8 +18,8 @@ from consilium.cli.doctor.database_checks import application_stores
 from consilium.cli.inspect import decoder, shapes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.copying import PROJECT, program_with, released
-from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
+from tests.support.copying import PROJECT, program_with, released
+from tests.support.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 MANIFEST = "consilium_notary/manifest.py"
 CONTRACT = "consilium_notary/contract.py"

@@ -9,7 +9,7 @@ import pytest
 from consilium.appkit import StoreLocation
 from consilium.client.wallet import Wallet
 from consilium.database import StoreSchema, open_database
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 
 SCHEMA = StoreSchema("empty")
 

@@ -8,7 +8,7 @@ from consilium.appkit import Application, hooks, plugins
 from consilium.applications.accounts import hooks as account_hooks
 from consilium.applications.rewards.cli import parsers as reward_parsers
 from consilium.ledger.errors import Refused
-from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
+from tests.support.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 RELEASED_HOOKS = """
 from consilium.appkit import plugins

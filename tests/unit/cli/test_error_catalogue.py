@@ -8,7 +8,7 @@ import pytest
 from consilium.appkit import plugins
 from consilium.cli.error_catalogue import MODULES, complete_code, load_all
 from consilium.ledger.errors import Refused
-from tests.plugin_packages import install_scaffold, site  # noqa: F401
+from tests.support.plugin_packages import install_scaffold, site  # noqa: F401
 
 
 @pytest.mark.integration

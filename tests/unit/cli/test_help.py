@@ -18,7 +18,7 @@ from typer.testing import CliRunner
 import consilium
 from consilium.appkit import plugins
 from consilium.cli.main import app
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 ROOT = typer.main.get_command(app)
 

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from consilium.cli import help_index, main
 from consilium.client.address_book import AddressBook
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 pytestmark = pytest.mark.integration
 

@@ -14,7 +14,7 @@ from consilium.cli.main import app
 from consilium.contracts.network.offline_key import statement_digest
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
-from tests.preloaded import forking_script
+from tests.support.running.preloaded import forking_script
 
 pytestmark = pytest.mark.integration
 

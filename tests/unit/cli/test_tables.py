@@ -11,7 +11,7 @@ from pathlib import Path
 from rich.console import Console
 
 from consilium.appkit.cli.output import SHEET, table
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 ROOT = Path(__file__).parents[3] / "src" / "consilium"
 COLUMNS = 80

@@ -20,7 +20,7 @@ from consilium.config.wallet_passphrase import wallet_passphrase
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime import files
-from tests.preloaded import forking_script
+from tests.support.running.preloaded import forking_script
 
 pytestmark = pytest.mark.integration
 

@@ -18,7 +18,7 @@ from consilium.contracts.access.decision import TABLE
 from consilium.contracts.kernel.purposes import PURPOSES
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX, RESULT_BYTES_MAX
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 REGISTRY = plugins.registry()
 WORDS = (*PURPOSES, *(row.basis for row in TABLE.rows), access.UNKNOWN, access.ERASED)

@@ -14,7 +14,7 @@ import pytest
 
 from consilium.appkit import plugins
 from consilium.ledger.state import MemoryState
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.contracts import golden_cases, golden_writing_cases
 from tests.unit.contracts.golden_fixtures import FOLDER, PROJECT, file_of
 

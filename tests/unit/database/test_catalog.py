@@ -5,7 +5,7 @@ import sqlalchemy as sa
 
 from consilium.client.wallet import Wallet
 from consilium.database import StoreSchema, catalog, open_database, patient_column
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 
 
 def test_tables_can_share_an_enumerated_type(database):

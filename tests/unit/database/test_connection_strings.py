@@ -5,7 +5,7 @@ import pytest
 from consilium.database.backends import PostgresqlBackend
 from consilium.database.postgresql import address
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 NAMES = {
     "postgresql://me@db.example:5433/ward?sslmode=require": "postgresql://me@db.example:5433/ward",

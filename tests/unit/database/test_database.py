@@ -24,7 +24,7 @@ from consilium.database import (
 from consilium.database.keys import PATIENT_KEYS
 from consilium.database.schema import ERASURES, STORES, WRITTEN_ROWS
 from consilium.ledger.errors import Refused
-from tests.databases import institution_config, running_postgresql
+from tests.support.databases import institution_config, running_postgresql
 
 ADA, BEA = b"a" * 16, b"b" * 16
 

@@ -16,8 +16,8 @@ from consilium.database.postgresql import commits, connections
 from consilium.database.schema import CORE
 from consilium.database.write_probe import probe_writes
 from consilium.ledger.errors import Refused
-from tests.database_proxies import FaultyProxy, running_pgbouncer
-from tests.databases import REPLICATION_SETTINGS, institution_config, running_postgresql
+from tests.support.databases import REPLICATION_SETTINGS, institution_config, running_postgresql
+from tests.support.servers.database_proxies import FaultyProxy, running_pgbouncer
 
 pytestmark = pytest.mark.integration
 on_postgresql = pytest.mark.parametrize("database_url", ["postgresql"], indirect=True)

@@ -5,7 +5,7 @@ import sqlalchemy as sa
 from consilium.appkit import plugins
 from consilium.client.wallet import Wallet
 from consilium.database import open_database
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 from tests.unit.ingest.review.review_store_fixtures import NORA, enrol
 
 WORK_LISTS = {"database_identity", "database_retired_keys", "exports_discarded"}

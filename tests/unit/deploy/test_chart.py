@@ -14,7 +14,7 @@ import yaml
 
 import consilium
 from consilium.runtime.files import SECRET_MODE
-from tests.deployed import DEPLOY, parse_command, program, strict_problems, unknown_variables
+from tests.support.deployed import DEPLOY, parse_command, program, strict_problems, unknown_variables
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.deployed import DEPLOY, parse_command, strict_problems, unknown_variables
+from tests.support.deployed import DEPLOY, parse_command, strict_problems, unknown_variables
 
 PROJECT = DEPLOY.parent
 FILES = (PROJECT / "compose.yaml", DEPLOY / "compose" / "compose.yaml")

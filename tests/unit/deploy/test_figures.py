@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from tests.architecture.docs_fixtures import _anchors as anchors_of
-from tests.deployed import DEPLOY, parse_command, program
+from tests.support.deployed import DEPLOY, parse_command, program
 
 PROJECT = DEPLOY.parent
 RULES = DEPLOY / "prometheus" / "consilium.rules.yml"

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from consilium.config.loader import load_config, write_config
-from tests.certificates import self_signed
-from tests.deployed import NGINX, nginx_for, program, strict_problems
+from tests.support.deployed import NGINX, nginx_for, program, strict_problems
+from tests.support.servers.certificates import self_signed
 
 
 @pytest.mark.integration

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consilium.node.app.process import HALTED_STATUS
-from tests.deployed import DEPLOY, parse_command, program, strict_problems
+from tests.support.deployed import DEPLOY, parse_command, program, strict_problems
 
 UNITS = sorted((DEPLOY / "systemd").glob("*.service"))
 EXPOSED_MAX = 2.0

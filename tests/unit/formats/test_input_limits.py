@@ -11,7 +11,7 @@ from consilium.ingest.readers import converted
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 
 @given(st.lists(st.sampled_from(["\\", "\0", "u0000", '"', "a"])).map("".join))

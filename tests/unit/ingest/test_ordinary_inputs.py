@@ -12,7 +12,7 @@ import re
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.readers.marking import FLAGS_MAX
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.ingest.correction_cases import PENICILLIN, MemoryChart, adt, potassium
 from tests.unit.ingest.readers.cda.documents import LOINC, ROOT, RXNORM, SNOMED, allergy, problem, result
 from tests.unit.ingest.readers.cda.meaning_fixtures import read

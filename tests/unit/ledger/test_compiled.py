@@ -12,7 +12,7 @@ from hypothesis import given, settings, strategies as st
 from consilium.ledger import compiled, merkle, trie, trie_nodes
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import InvariantBroken
-from tests.compiled_path import in_python, needs_compiled
+from tests.support.compiled_path import in_python, needs_compiled
 from tests.unit.ledger.trie_fixtures import Nodes
 
 TAG = Tag("consilium/test/1")

@@ -13,7 +13,7 @@ from consilium.ledger.state import (
     Overlay,
     block_overlay,
 )
-from tests.compiled_path import needs_compiled
+from tests.support.compiled_path import needs_compiled
 
 pytestmark = needs_compiled
 

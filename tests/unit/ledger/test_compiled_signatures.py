@@ -11,8 +11,8 @@ import pytest
 
 from consilium.ledger import compiled, crypto
 from consilium.ledger.crypto import GROUP_ORDER
-from tests.compiled_path import in_python, needs_compiled
-from tests.signature_cases import (
+from tests.support.compiled_path import in_python, needs_compiled
+from tests.support.signature_cases import (
     compare,
     decode,
     encode,

@@ -17,7 +17,7 @@ from consilium.ledger.errors import (
     Refused,
     sole_error,
 )
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 
 @for_each("code", sorted(load_all()))

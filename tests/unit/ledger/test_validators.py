@@ -17,7 +17,7 @@ from consilium.ledger.validators import (
     lost_after,
     primary,
 )
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.ledger.world import some
 
 SIZES = range(1, VALIDATORS_MAX + 1)

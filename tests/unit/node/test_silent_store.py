@@ -16,7 +16,7 @@ from consilium.runtime.files import create_secret
 from consilium.storage.vault import object_client
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.chain import until
-from tests.s3_mock import Dialect, s3_mock
+from tests.support.servers.s3_mock import Dialect, s3_mock
 from tests.unit.client.conftest import build
 from tests.unit.node.app.wiring_fixtures import folder, started
 

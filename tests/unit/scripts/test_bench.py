@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _bench
-from scripts.benchmark import state
+from scripts.tooling.benchmark import command as bench_command, state
 
 PROJECT = Path(__file__).resolve().parents[3]
 _COMMAND = re.compile(r"scripts/bench +([a-z]+)([^`\n]*)")
@@ -25,7 +24,7 @@ def documented() -> Iterator[tuple[str, str, str]]:
 
 def options_of(command: str, capsys: pytest.CaptureFixture[str]) -> set[str]:
     with pytest.raises(SystemExit) as ended:
-        state.main(["--help"]) if command == "state" else _bench.parse([command, "--help"])
+        state.main(["--help"]) if command == "state" else bench_command.parse([command, "--help"])
     assert ended.value.code == 0, command
     return set(_OPTION.findall(capsys.readouterr().out))
 
@@ -40,12 +39,12 @@ def test_every_documented_benchmark_command_and_option_exists(capsys: pytest.Cap
 
 def test_an_unknown_command_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
-        _bench.parse(["nonsense"])
+        bench_command.parse(["nonsense"])
     assert "invalid choice" in capsys.readouterr().err
 
 
 def test_the_cluster_benchmark_defaults_to_no_delay_and_no_faults() -> None:
-    options = _bench.parse(["cluster"])
+    options = bench_command.parse(["cluster"])
     assert (options.nodes, options.dead, options.kill, options.delay_ms, options.rate) == (4, 0, "none", 0, 0)
 
 
@@ -66,5 +65,5 @@ def test_out_of_range_options_are_rejected_during_parsing(
     arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit):
-        _bench.parse(arguments)
+        bench_command.parse(arguments)
     assert f"{arguments[-2]}: " in capsys.readouterr().err

@@ -29,12 +29,12 @@ from consilium.ledger import codec
 from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, VALIDITY_MAX_MS, verify_transaction
 from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics
-from scripts.benchmark import load, probe
-from scripts.benchmark.ceiling import Ceiling
-from scripts.benchmark.load import Client, CompletedCall, Tally
-from scripts.benchmark.report import flatten, format_number, option_values
-from scripts.benchmark.rounds import Window, by_cpu, failover, figures, median, percentile, summary
-from scripts.benchmark.workload import VALIDITY_MARGIN_MS, Institution, Request, Signer
+from scripts.tooling.benchmark import load, probe
+from scripts.tooling.benchmark.ceiling import Ceiling
+from scripts.tooling.benchmark.load import Client, CompletedCall, Tally
+from scripts.tooling.benchmark.report import flatten, format_number, option_values
+from scripts.tooling.benchmark.rounds import Window, by_cpu, failover, figures, median, percentile, summary
+from scripts.tooling.benchmark.workload import VALIDITY_MARGIN_MS, Institution, Request, Signer
 
 CHAIN = bytes(range(32))
 TIMEOUT_S = 30.0

@@ -8,10 +8,9 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from scripts import _bench
-from scripts.benchmark import fhir_load, fhir_peers, figures
-from scripts.benchmark.fhir_load import Client, Server
-from scripts.benchmark.figure_tables import TABLES
+from scripts.tooling.benchmark import command as bench_command, fhir_load, fhir_peers, figures
+from scripts.tooling.benchmark.fhir_load import Client, Server
+from scripts.tooling.benchmark.figure_tables import TABLES
 
 BUNDLE = {
     "entry": [
@@ -109,7 +108,7 @@ def test_the_page_has_a_table_for_each_benchmark_and_each_command_is_valid():
     names = re.findall(r"written by scripts/bench: (\w+)", figures.PAGE.read_text("utf-8"))
     assert sorted(names) == sorted(["machine", *TABLES]) == sorted(["machine", *figures.BENCHMARKS])
     for command in figures.BENCHMARKS.values():
-        assert _bench.parse(shlex.split(command)).command == command.split()[0]
+        assert bench_command.parse(shlex.split(command)).command == command.split()[0]
 
 
 def test_a_run_replaces_every_figure_on_the_page_and_reports_missed_targets():

@@ -12,9 +12,17 @@ from consilium.contracts.people import identity
 from consilium.ledger.crypto import SigningKey
 from consilium.node.stores.disk import open_chain
 from consilium.testkit.cluster.folder import cluster_genesis, create_cluster
-from scripts import _bench
-from scripts.benchmark import cometbft, grown, overload, peers, probe, rounds, steady
-from scripts.benchmark.load import CompletedCall, Tally
+from scripts.tooling.benchmark import (
+    cometbft,
+    command as bench_command,
+    grown,
+    overload,
+    peers,
+    probe,
+    rounds,
+    steady,
+)
+from scripts.tooling.benchmark.load import CompletedCall, Tally
 
 DRIVER = f"""#!{sys.executable}
 import json, os, sys
@@ -64,7 +72,7 @@ def test_the_comparison_is_skipped_with_a_reason_if_cometbft_or_go_is_missing(
     assert cometbft.missing() is None
     monkeypatch.setattr(cometbft, "_go", lambda: None)
     monkeypatch.setattr(sys, "argv", ["bench", "peers", "--json"])
-    assert _bench.main() == 0
+    assert bench_command.main() == 0
     assert "Go is neither" in json.loads(capsys.readouterr().out)["left_out"]
     driver.unlink()
     assert "CONSILIUM_PEERS" in cometbft.missing()
@@ -81,7 +89,7 @@ async def test_cpu_is_compared_under_full_load_and_latency_under_light_load(driv
         return [measured(**load) for load in loads]
 
     monkeypatch.setattr(rounds, "run_loads", run_loads)
-    found = await peers.run(_bench.parse(["peers"]), lambda text: None)
+    found = await peers.run(bench_command.parse(["peers"]), lambda text: None)
     assert len(found["rounds"]) == 5
     assert found["median"]["fresh_keys_cpu_to_peer"] == pytest.approx(0.9)
     assert (found["median"]["cpu_to_peer"], found["median"]["p50_to_peer"]) == pytest.approx((0.75, 0.25))
@@ -102,7 +110,7 @@ async def test_a_round_with_failed_or_no_transactions_raises_an_error(monkeypatc
 async def test_a_failing_cometbft_driver_is_reported_with_its_output(driver) -> None:
     driver.write_text(f"#!{sys.executable}\nraise SystemExit('no free ports')\n")
     with pytest.raises(RuntimeError, match="no free ports"):
-        await peers.run(_bench.parse(["peers"]), lambda text: None)
+        await peers.run(bench_command.parse(["peers"]), lambda text: None)
 
 
 async def test_the_fresh_keys_option_fails_if_the_cometbft_driver_cannot_be_patched(driver) -> None:
@@ -154,7 +162,7 @@ async def test_the_overload_benchmark_sends_a_multiple_of_the_peak_rate_that_it_
         return {**round_of(rate / 10 if rate else 2_000, 150), "answered_tps": rate * 0.75}
 
     monkeypatch.setattr(rounds, "one_round", one_round)
-    found = await overload.run(_bench.parse(["overload", "--times", "4"]), lambda text: None)
+    found = await overload.run(bench_command.parse(["overload", "--times", "4"]), lambda text: None)
     assert (found["median"]["answered_to_peak"], found["median"]["goodput_to_peak"]) == (3, 0.4)
 
 

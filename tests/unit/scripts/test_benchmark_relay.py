@@ -14,7 +14,7 @@ import pytest
 
 from consilium.config.loader import read_peers
 from consilium.runtime.net.ports import LOOPBACK
-from scripts.benchmark.relay import Relay
+from scripts.tooling.benchmark.relay import Relay
 
 pytestmark = pytest.mark.integration
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil  # type: ignore[import-untyped]
 import pytest
 
-from scripts.benchmark import observers, report, state, steps
+from scripts.tooling.benchmark import observers, report, state, steps
 
 
 def test_the_steps_benchmark_times_every_processing_stage() -> None:

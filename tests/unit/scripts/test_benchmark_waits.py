@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from scripts import _bench
-from scripts.benchmark import waits
-from scripts.benchmark.ceiling import Ceiling
+from scripts.tooling.benchmark import command as bench_command, waits
+from scripts.tooling.benchmark.ceiling import Ceiling
 
 
 def test_a_machine_that_is_half_as_fast_gives_the_same_ratios() -> None:
@@ -23,5 +22,5 @@ def test_the_latency_target_scales_with_the_machines_signature_verification_time
 
 
 def test_the_waits_only_option_is_off_by_default() -> None:
-    assert not _bench.parse(["access"]).waits
-    assert _bench.parse(["access", "--waits"]).waits
+    assert not bench_command.parse(["access"]).waits
+    assert bench_command.parse(["access", "--waits"]).waits

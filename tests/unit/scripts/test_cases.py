@@ -14,11 +14,10 @@ from consilium.client.session import RefusedByLedger
 from consilium.client.transactions.error_origin import reading
 from consilium.ledger.errors import Refused
 from consilium.testkit.cases import Adapter, Case, NotReplayable, Step
-from scripts import _cases
-from scripts.known_answers import report
-from scripts.known_answers.comparing import differences
-from scripts.known_answers.reading import BadFolder, milliseconds, read_case
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, report
+from scripts.tooling.cases.comparing import differences
+from scripts.tooling.cases.reading import BadFolder, milliseconds, read_case
+from scripts.tooling.cases.replaying import replay
 from tests.unit.scripts.still_network import StillNetwork
 
 
@@ -73,7 +72,7 @@ def folder(tmp_path: Path, *cases: Any, files: Mapping[str, Any] = {}, **about: 
 
 
 async def run(path: Path, *options: str, adapter: type[Adapter] = Library) -> dict[str, Any]:
-    cases, chosen = _cases.read(_cases.parse([str(path), *options]), {"library": adapter})
+    cases, chosen = cases_command.read(cases_command.parse([str(path), *options]), {"library": adapter})
     done = await replay(cases, chosen, lambda text: None, open_network=StillNetwork)
     value = report.as_json(done.outcomes)
     assert value["cases"] == value["agree"] + len(value["differ"]) + len(value["not_replayable"])
@@ -259,7 +258,9 @@ async def test_each_case_in_a_shared_folder_goes_to_its_own_adapter(tmp_path: Pa
         {"id": "map", "input": "map.txt", "expect": {}},
     ]
     path = folder(tmp_path, *cases, files=dict.fromkeys(("paper.txt", "book.txt", "map.txt"), "text"))
-    read, chosen = _cases.read(_cases.parse([str(path)]), {"archive": Archive, "shelves": Shelves})
+    read, chosen = cases_command.read(
+        cases_command.parse([str(path)]), {"archive": Archive, "shelves": Shelves}
+    )
     found = report.as_json(
         (await replay(read, chosen, lambda text: None, open_network=StillNetwork)).outcomes
     )
@@ -303,15 +304,15 @@ def test_a_folder_without_cases_is_refused(tmp_path: Path, content: str | None, 
     if content is not None:
         (tmp_path / "cases.json").write_text(content)
     with pytest.raises(BadFolder, match=words):
-        _cases.read(_cases.parse([str(tmp_path)]), {})
+        cases_command.read(cases_command.parse([str(tmp_path)]), {})
 
 
 def test_the_only_option_selects_cases_and_rejects_unknown_ids(tmp_path: Path) -> None:
     path = folder(tmp_path, {"id": "a", "steps": [lend()]}, {"id": "b", "steps": [lend()]})
-    (one,), _ = _cases.read(_cases.parse([str(path), "--only", "b"]), {"library": Library})
+    (one,), _ = cases_command.read(cases_command.parse([str(path), "--only", "b"]), {"library": Library})
     assert one.id == "b"
     with pytest.raises(BadFolder, match="--only c"):
-        _cases.read(_cases.parse([str(path), "--only", "b", "c"]), {"library": Library})
+        cases_command.read(cases_command.parse([str(path), "--only", "b", "c"]), {"library": Library})
 
 
 @pytest.mark.parametrize(
@@ -360,7 +361,9 @@ def test_the_expected_verdict_is_parsed_from_a_sentence(tmp_path: Path, answer: 
 
 
 def test_an_adapter_reads_only_within_the_folder(tmp_path: Path) -> None:
-    (case,), _ = _cases.read(_cases.parse([str(folder(tmp_path, {"steps": [lend()]}))]), {"library": Library})
+    (case,), _ = cases_command.read(
+        cases_command.parse([str(folder(tmp_path, {"steps": [lend()]}))]), {"library": Library}
+    )
     with pytest.raises(NotReplayable):
         case.asked[0].step.case.read("/etc/hostname")
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.suites import PROJECT
+from tests.support.suites import PROJECT
 
 pytestmark = pytest.mark.integration
 
@@ -67,7 +67,10 @@ def checkout(tmp_path: Path) -> Path:
     root = tmp_path / "checkout"
     (root / ".ci").mkdir(parents=True)
     shutil.copy(PROJECT / ".ci" / "run", root / ".ci")
-    write_script(root / "scripts/_pythons.sh", "_installed_pythons() { echo 3.11.2 /old; echo 3.14.0 /new; }")
+    write_script(
+        root / "scripts/tooling/environment/pythons.sh",
+        "_installed_pythons() { echo 3.11.2 /old; echo 3.14.0 /new; }",
+    )
     for program in PROGRAMS:
         write_script(root / program, 'echo "$0" "$@" >>log')
     return root

@@ -27,10 +27,10 @@ from consilium.ledger.errors import InvariantBroken
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import MemoryVoteLog
-from scripts.crash_matrix import damage, system_faults
-from scripts.crash_matrix.matrix import DAMAGE_CODES, FAULT_CODES, stopped_with
-from scripts.crash_matrix.report import Report
-from scripts.crash_matrix.strike import (
+from scripts.tooling.crash import damage, system_faults
+from scripts.tooling.crash.matrix import DAMAGE_CODES, FAULT_CODES, stopped_with
+from scripts.tooling.crash.report import Report
+from scripts.tooling.crash.strike import (
     LATE_TEXT,
     STRIKE_FILE,
     FaultInjectingStore,
@@ -38,7 +38,7 @@ from scripts.crash_matrix.strike import (
     FaultInjector,
     Strike,
 )
-from scripts.crash_matrix.wiretap import HEIGHTS_KEPT, Ballots
+from scripts.tooling.crash.wiretap import HEIGHTS_KEPT, Ballots
 
 PROJECT = Path(__file__).resolve().parents[3]
 CHAIN = b"c" * 32
@@ -159,7 +159,7 @@ import os, sys
 from pathlib import Path
 from consilium.ledger.errors import InvariantBroken
 from consilium.storage.leveldb import LevelKV
-from scripts.crash_matrix import system_faults
+from scripts.tooling.crash import system_faults
 store = LevelKV(Path({str(tmp_path / "store")!r}), create=True)
 store.write([(b"before", b"")], sync=True)
 system_faults.{fault}()
@@ -192,7 +192,7 @@ from pathlib import Path
 from consilium.ledger.errors import InvariantBroken
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import PromiseStore
-from scripts.crash_matrix import system_faults
+from scripts.tooling.crash import system_faults
 chain = LevelKV(Path({str(tmp_path / "chain")!r}), create=True)
 promise = PromiseStore(Path({str(tmp_path / "promise")!r}), bytes(32), create=True)
 system_faults.{fault}()

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from scripts.deployment_steps import guide
+from scripts.tooling.deployment import guide
 
 PAGES = Path(__file__).parents[3] / "docs/guides/operators"
 

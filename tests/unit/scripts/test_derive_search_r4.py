@@ -1,6 +1,6 @@
 """The generator of the search parameters runs only by hand, so a test checks where it writes."""
 
-from scripts import derive_search_r4
+from scripts.tooling.fhir_definitions import derive_search_r4
 
 
 def test_the_script_overwrites_the_files_in_the_repository():

@@ -8,7 +8,7 @@ import zipfile
 
 import pytest
 
-from scripts._unpack import unpack
+from scripts.tooling.distribution.archives import unpack
 from tests.architecture.rules import PACKAGE, PROJECT, product_files
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from consilium.appkit import plugins
-from scripts import _docs
-from scripts.tables.contracts import COMMON_ERRORS, duration
-from scripts.tables.handlers import outcomes
-from scripts.tables.markdown import prose, table
-from tests.tables import for_each
+from scripts.tooling.docs import command as docs_command
+from scripts.tooling.docs.contracts import COMMON_ERRORS, duration
+from scripts.tooling.docs.handlers import outcomes
+from scripts.tooling.docs.markdown import prose, table
+from tests.support.tables import for_each
 from tests.unit.contracts.samples import bills, slips
 
 PROJECT = Path(__file__).resolve().parents[3]
@@ -25,27 +25,27 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A project of one page, and one table to show."""
     (tmp_path / "docs").mkdir()
     (tmp_path / "docs" / "page.md").write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n", encoding="utf-8")
-    monkeypatch.setattr(_docs, "ROOT", tmp_path)
-    monkeypatch.setattr(_docs, "TABLES", {"numbers": lambda: "[one](/README.md)\ntwo"})
-    monkeypatch.setattr(_docs, "FILES", {})
+    monkeypatch.setattr(docs_command, "ROOT", tmp_path)
+    monkeypatch.setattr(docs_command, "TABLES", {"numbers": lambda: "[one](/README.md)\ntwo"})
+    monkeypatch.setattr(docs_command, "FILES", {})
     return tmp_path
 
 
 def test_a_fully_generated_file_is_written_unless_only_checking(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_docs, "FILES", {"said.json": lambda: "{}\n"})
-    assert _docs.main(["--check"]) == 1
+    monkeypatch.setattr(docs_command, "FILES", {"said.json": lambda: "{}\n"})
+    assert docs_command.main(["--check"]) == 1
     assert not (folder / "said.json").exists()
-    assert _docs.main([]) == 0
+    assert docs_command.main([]) == 0
     assert (folder / "said.json").read_text(encoding="utf-8") == "{}\n"
 
 
 def test_only_the_text_between_markers_is_regenerated(folder: Path) -> None:
-    assert _docs.main([]) == 0
+    assert docs_command.main([]) == 0
     written = (folder / "docs" / "page.md").read_text(encoding="utf-8")
     assert written == f"before\n{BEGIN}\n\n[one](../README.md)\ntwo\n\n{END}\nafter\n"
-    assert _docs.main([]) == 0
+    assert docs_command.main([]) == 0
     assert (folder / "docs" / "page.md").read_text(encoding="utf-8") == written
 
 
@@ -54,13 +54,13 @@ def test_check_mode_reports_an_outdated_page_without_changing_it(
 ) -> None:
     page = folder / "docs" / "page.md"
     before = page.read_text(encoding="utf-8")
-    assert _docs.main(["--check"]) == 1
+    assert docs_command.main(["--check"]) == 1
     shown = capsys.readouterr()
     assert "docs/page.md: out of date" in shown.out
     assert "scripts/docs" in shown.err
     assert page.read_text(encoding="utf-8") == before
-    _docs.main([])
-    assert _docs.main(["--check"]) == 0
+    docs_command.main([])
+    assert docs_command.main(["--check"]) == 0
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_an_invalid_marker_is_reported_and_the_page_is_unchanged(
 ) -> None:
     page = folder / "docs" / "page.md"
     page.write_text(text, encoding="utf-8")
-    assert _docs.main([]) == 1
+    assert docs_command.main([]) == 1
     assert problem in capsys.readouterr().err
     assert page.read_text(encoding="utf-8") == text
 

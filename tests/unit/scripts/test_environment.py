@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _environment
+from scripts.tooling.environment import environment_build
 
 PROJECT = Path(__file__).resolve().parents[3]
-MINORS = range(_environment.OLDEST[1], _environment.NEWEST[1] + 1)
+MINORS = range(environment_build.OLDEST[1], environment_build.NEWEST[1] + 1)
 
 
 def test_project_metadata_and_scripts_list_the_same_python_versions() -> None:
@@ -20,8 +20,8 @@ def test_project_metadata_and_scripts_list_the_same_python_versions() -> None:
     assert project["requires-python"] == f">=3.{MINORS[0]},<3.{MINORS[-1] + 1}"
     named = [line for line in project["classifiers"] if line.startswith("Programming Language :: Python ::")]
     assert named == [f"Programming Language :: Python :: 3.{minor}" for minor in MINORS]
-    finder = (PROJECT / "scripts" / "_pythons.sh").read_text(encoding="utf-8")
-    assert f"{_environment.OLDEST} <= sys.version_info[:2] <= {_environment.NEWEST}" in finder
+    finder = (PROJECT / "scripts/tooling/environment/pythons.sh").read_text(encoding="utf-8")
+    assert f"{environment_build.OLDEST} <= sys.version_info[:2] <= {environment_build.NEWEST}" in finder
     locker = (PROJECT / "scripts" / "lock").read_text(encoding="utf-8")
     assert f"for version in {' '.join(f'3.{minor}' for minor in MINORS)}; do" in locker
 
@@ -40,12 +40,12 @@ def test_an_environment_must_match_the_requested_python_version(
     monkeypatch.setenv("CONSILIUM_PYTHON", named)
     settings = f"home = /usr/bin\nversion = {version.format(*sys.version_info)}\n"
     (tmp_path / "pyvenv.cfg").write_text(settings, encoding="utf-8")
-    assert _environment._has_requested_python(tmp_path) is fits
+    assert environment_build._has_requested_python(tmp_path) is fits
 
 
 def test_uvs_version_and_hashes_are_extracted_from_the_lock_files() -> None:
-    for names in (_environment.DEVELOPMENT_LOCKS, _environment.RUNTIME_LOCKS):
-        found = [_environment._locked_lines((PROJECT / name).read_text("utf-8"), "uv") for name in names]
+    for names in (environment_build.DEVELOPMENT_LOCKS, environment_build.RUNTIME_LOCKS):
+        found = [environment_build._locked_lines((PROJECT / name).read_text("utf-8"), "uv") for name in names]
         (lines,) = filter(None, found)
         first, *hashes = lines.splitlines()
         assert first.startswith("uv==")
@@ -56,7 +56,10 @@ def test_uvs_version_and_hashes_are_extracted_from_the_lock_files() -> None:
 
 @pytest.mark.integration
 def test_uv_inherits_pips_package_sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in [*_environment.SETTINGS_OF_UV.values(), *(name for name in os.environ if name[:4] == "PIP_")]:
+    for name in [
+        *environment_build.SETTINGS_OF_UV.values(),
+        *(name for name in os.environ if name[:4] == "PIP_"),
+    ]:
         monkeypatch.delenv(name, raising=False)
     settings = tmp_path / "pip.conf"
     settings.write_text(
@@ -67,7 +70,7 @@ def test_uv_inherits_pips_package_sources(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setenv("PIP_CONFIG_FILE", str(settings))
     monkeypatch.setenv("PIP_INDEX_URL", "https://two.example/simple")
     monkeypatch.setenv("UV_NO_INDEX", "1")
-    told = _environment._settings_of_uv(Path(sys.executable))
+    told = environment_build._settings_of_uv(Path(sys.executable))
     assert told["UV_DEFAULT_INDEX"] == "https://two.example/simple"
     assert told["UV_FIND_LINKS"] == "/wheels,/more"
     assert told["SSL_CERT_FILE"] == "/install.pem"
@@ -82,10 +85,10 @@ def test_installation_falls_back_to_pip_if_uv_fails(
     def pip(python: Path, *arguments: str) -> None:
         asked.append(arguments)
         if "--only-binary" in arguments:
-            raise _environment.CannotBuild("no wheel")
+            raise environment_build.CannotBuild("no wheel")
 
-    monkeypatch.setattr(_environment, "_pip", pip)
-    lock = PROJECT / _environment.DEVELOPMENT_LOCKS[0]
-    _environment._install(Path(sys.executable), [lock])
+    monkeypatch.setattr(environment_build, "_pip", pip)
+    lock = PROJECT / environment_build.DEVELOPMENT_LOCKS[0]
+    environment_build._install(Path(sys.executable), [lock])
     assert asked[-1] == ("--no-compile", "--require-hashes", "-r", str(lock))
     assert "pip installs the packages" in capfd.readouterr().err

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from consilium.cli.error_catalogue import load_all
-from scripts.fault_matrix.faults import FAULTS, Fault, FaultTarget
-from scripts.fault_matrix.matrix import DESTRUCTIVE_ADVICE
-from scripts.fault_matrix.struck_node import FAULTS as PLAYED
+from scripts.tooling.faults.faults import FAULTS, Fault, FaultTarget
+from scripts.tooling.faults.matrix import DESTRUCTIVE_ADVICE
+from scripts.tooling.faults.struck_node import FAULTS as PLAYED
 
 FILES = {
     "consilium.toml": b"[s3]\n",

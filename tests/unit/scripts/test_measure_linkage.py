@@ -2,8 +2,8 @@
 
 import pytest
 
-from scripts import measure_linkage
 from scripts.measure_classes import PROJECT
+from scripts.tooling import measure_linkage
 
 pytestmark = pytest.mark.integration
 

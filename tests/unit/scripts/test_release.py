@@ -7,8 +7,8 @@ from importlib.metadata import distribution
 
 import pytest
 
-from scripts import _bill_of_materials as materials, _release
-from tests.suites import PROJECT
+from scripts.tooling.distribution import bill_of_materials as materials, release
+from tests.support.suites import PROJECT
 
 GUIDE = PROJECT / "docs/guides/operators/verifying-a-release.md"
 
@@ -36,7 +36,7 @@ def test_the_guides_commands_detect_a_changed_file_and_another_signer(tmp_path):
     folder, key = tmp_path / "release", new_key(tmp_path)
     folder.mkdir()
     (folder / "NOTICE").write_text("licences")
-    _release.sign(folder, key)
+    release.sign(folder, key)
     trust(new_key(tmp_path, "other"))
     assert not is_verified(folder)
     trust(key)
@@ -52,14 +52,14 @@ def test_the_notice_has_the_licence_of_the_postgresql_driver():
 
 
 def test_an_existing_output_folder_is_refused(tmp_path, capsys):
-    assert _release.main(["--key", str(tmp_path / "key"), "--out", str(tmp_path)]) == 1
+    assert release.main(["--key", str(tmp_path / "key"), "--out", str(tmp_path)]) == 1
     assert "exists" in capsys.readouterr().err
 
 
 def test_a_missing_program_is_reported_before_the_build(tmp_path, monkeypatch, capsys):
     (tmp_path / "key").touch()
-    monkeypatch.setattr(_release.shutil, "which", lambda program: None if program == "buildah" else program)
-    assert _release.main(["--key", str(tmp_path / "key"), "--out", str(tmp_path / "release")]) == 1
+    monkeypatch.setattr(release.shutil, "which", lambda program: None if program == "buildah" else program)
+    assert release.main(["--key", str(tmp_path / "key"), "--out", str(tmp_path / "release")]) == 1
     assert "buildah is not installed" in capsys.readouterr().err
 
 
@@ -67,7 +67,7 @@ def test_a_missing_program_is_reported_before_the_build(tmp_path, monkeypatch, c
 @pytest.mark.timeout(1800)
 def test_a_release_is_reproducible_complete_and_signed(tmp_path):
     folder, key = tmp_path / "release", new_key(tmp_path)
-    assert _release.main(["--key", str(key), "--out", str(folder), "--without", "image"]) == 0
+    assert release.main(["--key", str(key), "--out", str(folder), "--without", "image"]) == 0
     trust(key)
     assert is_verified(folder)
     assert len([*folder.glob("*.whl"), *folder.glob("*.tar.gz")]) == 3

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _test
+from scripts.tooling.testing import command as runner
 
 pytestmark = pytest.mark.integration
 
@@ -26,10 +26,10 @@ def run(monkeypatch):
             commands.append(command)
             return subprocess.CompletedProcess(command, next(remaining))
 
-        monkeypatch.setattr(_test, "_compile_tests", lambda: None)
-        monkeypatch.setattr(_test, "_install_conformance_tools", lambda: None)
-        monkeypatch.setattr(_test.subprocess, "run", fake_pytest)
-        return _test.main(arguments), commands
+        monkeypatch.setattr(runner, "_compile_tests", lambda: None)
+        monkeypatch.setattr(runner, "_install_conformance_tools", lambda: None)
+        monkeypatch.setattr(runner.subprocess, "run", fake_pytest)
+        return runner.main(arguments), commands
 
     return run
 
@@ -40,9 +40,9 @@ def test_the_last_line_adds_up_all_tiers_in_the_format_of_pytest(tmp_path):
     second.write_text(
         "<testsuite><testcase/><testcase><skipped/></testcase><testcase><error/></testcase></testsuite>"
     )
-    line = _test._summary([first, second], 61.234)
+    line = runner._summary([first, second], 61.234)
     assert line.strip("= ") == "1 failed, 2 passed, 1 skipped, 1 errors in 61.23s"
-    assert _test._summary([], 0).strip("= ") == "no tests ran in 0.00s"
+    assert runner._summary([], 0).strip("= ") == "no tests ran in 0.00s"
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_only_the_default_and_integration_tiers_use_several_workers(run, argumen
     ("arguments", "count"), [([], "2"), (["--integration"], "3"), (["tests/cluster"], "3")]
 )
 def test_only_tests_that_can_wait_get_a_spare_worker(run, monkeypatch, arguments, count):
-    monkeypatch.setattr(_test.os, "cpu_count", lambda: 2)
+    monkeypatch.setattr(runner.os, "cpu_count", lambda: 2)
     _, (command,) = run(arguments, [0])
     assert command[command.index("-n") + 1] == count
 
@@ -111,7 +111,7 @@ def test_without_a_supported_python_the_scripts_say_what_to_install() -> None:
 
 def test_a_folder_that_is_not_a_virtual_environment_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / "letter.txt").write_text("mine")
-    program = [sys.executable, "-I", str(PROJECT / "scripts" / "_environment.py")]
+    program = [sys.executable, "-I", str(PROJECT / "scripts/tooling/environment/environment_build.py")]
     done = subprocess.run(
         program, env={"CONSILIUM_VENV": str(tmp_path)}, capture_output=True, text=True, check=False
     )

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.suites import PROJECT
+from tests.support.suites import PROJECT
 
 pytestmark = pytest.mark.integration
 
@@ -25,7 +25,15 @@ def test_that_ends_the_run():
 def test_ci_prints_a_failure_before_the_run_ends(tmp_path, ci, is_printed):
     (tmp_path / "test_sample.py").write_text(TESTS)
     result = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "--disable-plugin-autoload", "-p", "scripts._test_ci"],
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "--disable-plugin-autoload",
+            "-p",
+            "scripts.tooling.testing.ci_output",
+        ],
         cwd=tmp_path,
         env={**os.environ, "CI": ci, "PYTHONPATH": str(PROJECT)},
         capture_output=True,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from _pytest.assertion import rewrite
 
-from scripts import _test_compile
+from scripts.tooling.testing import precompile
 
 pytestmark = pytest.mark.integration
 
@@ -17,10 +17,10 @@ def test_pytest_uses_the_precompiled_bytecode_until_the_test_changes(tmp_path: P
     good, broken = tmp_path / "inner/test_good.py", tmp_path / "test_broken.py"
     good.write_text("def test_it():\n    assert 1 + 1 == 2\n")
     broken.write_text("def test_it(:\n")
-    _test_compile.compile_tests([tmp_path])
-    assert not _test_compile._cache_path(broken).exists()
-    taken = rewrite._read_pyc(good, _test_compile._cache_path(good))
+    precompile.compile_tests([tmp_path])
+    assert not precompile._cache_path(broken).exists()
+    taken = rewrite._read_pyc(good, precompile._cache_path(good))
     assert taken is not None
     assert "@pytest_ar" in taken.co_names  # rewritten: a failure shows its values
     good.write_text("def test_it():\n    assert 1 + 1 == 3\n")
-    assert rewrite._read_pyc(good, _test_compile._cache_path(good)) is None
+    assert rewrite._read_pyc(good, precompile._cache_path(good)) is None

@@ -10,18 +10,19 @@ import zipfile
 import pytest
 
 from tests.architecture.rules import PACKAGE, PROJECT
-from tests.compiled_path import needs_compiled
+from tests.support.compiled_path import needs_compiled
 
 pytestmark = pytest.mark.integration
 
 LIBRARY = "ledger/_native.abi3.so"
+BUILD_CODE = "scripts/tooling/distribution"
 PYPROJECT = """
 [project]
 name = "consilium"
 version = "1"
 requires-python = ">=3.11"
 [tool.hatch.build.targets.wheel.hooks.custom]
-path = "scripts/_wheel.py"
+path = "scripts/tooling/distribution/wheel_hook.py"
 """
 OUTPUT = '"$CARGO_TARGET_DIR/release/libconsilium_compiled.{}"'.format(
     "dylib" if sys.platform == "darwin" else "so"
@@ -32,10 +33,10 @@ UNLOADABLE = f"echo text > {OUTPUT}"
 
 @pytest.fixture
 def project(tmp_path):
-    for folder in ("src/consilium/ledger", "scripts", "src/native/src", "bin", "target/release"):
+    for folder in ("src/consilium/ledger", BUILD_CODE, "src/native/src", "bin", "target/release"):
         (tmp_path / folder).mkdir(parents=True)
-    for name in ("_wheel.py", "_extension.py", "_portal.py"):
-        shutil.copy(PROJECT / "scripts" / name, tmp_path / "scripts")
+    for name in ("wheel_hook.py", "extension_build.py", "portal_build.py"):
+        shutil.copy(PROJECT / BUILD_CODE / name, tmp_path / BUILD_CODE)
     for name in (
         "src/consilium/__init__.py",
         "src/consilium/ledger/__init__.py",
@@ -103,7 +104,7 @@ def test_a_failed_build_is_an_error_if_the_extension_is_required(project) -> Non
 def test_an_outdated_rust_extension_is_rebuilt_or_removed_from_the_checkout(project) -> None:
     def update(cargo, switch=""):
         (project / "calls").write_text("")
-        status = run(project, cargo, switch, "scripts/_extension.py").returncode
+        status = run(project, cargo, switch, "scripts/tooling/distribution/extension_build.py").returncode
         return status, (project / "calls").read_text().split(), (project / "src/consilium" / LIBRARY).exists()
 
     assert update(WORKING) == (0, ["clean", "rustc"], True)

@@ -17,7 +17,7 @@ from consilium.storage.key_filter import EVERYTHING, KeyFilter, new_key_filter
 from consilium.storage.kv import MemoryKV
 from consilium.storage.node_cache import NodeCache, new_node_cache
 from consilium.storage.state import StateStore
-from tests.compiled_path import in_python, needs_compiled
+from tests.support.compiled_path import in_python, needs_compiled
 from tests.unit.ledger.trie_fixtures import Nodes
 
 pytestmark = needs_compiled

@@ -16,7 +16,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.scrubbing import scrub, unscrubbed
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
-from tests.folders import contents_of
+from tests.support.folders import contents_of
 from tests.unit.storage.vault.disk_fixtures import digest_of, entry
 
 ROW_BYTES = 4_096

@@ -20,7 +20,7 @@ from consilium.storage.dirty_branches import DirtyBranches, DirtySnapshot
 from consilium.storage.kv import MemoryKV
 from consilium.storage.state import NODE_CACHE_BYTES, StateStore
 from consilium.storage.trie import OLD_BUCKETS_PER_COMMIT
-from tests.compiled_path import in_python, needs_compiled
+from tests.support.compiled_path import in_python, needs_compiled
 
 HEIGHTS = 90
 EXPECTED_ROOTS: dict[int, bytes] = {}

@@ -1,7 +1,8 @@
 """FHIR R4 (4.0.1) definitions for validation: types, elements, cardinalities, reference targets and codes.
 
-`scripts/derive_fhir_r4.py` derives `fhir_r4.json` from HL7's definitions and documents its format. This module
-builds a lookup from JSON key to element for each type, with inherited elements and choices (`value[x]`) expanded.
+`scripts/tooling/fhir_definitions/derive_fhir_r4.py` derives `fhir_r4.json` from HL7's definitions.
+That script documents the format. This module builds a lookup from JSON key to element for each type, with
+inherited elements and choices (`value[x]`) expanded.
 """
 
 from __future__ import annotations

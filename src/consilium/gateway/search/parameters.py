@@ -1,6 +1,7 @@
 """The FHIR R4 search parameters and the elements that each one covers.
 
-`scripts/derive_search_r4.py` derives `parameters_r4.json` from HL7's definitions and documents its format.
+`scripts/tooling/fhir_definitions/derive_search_r4.py` derives `parameters_r4.json` from HL7's definitions
+and documents its format.
 `us_core_parameters` and `ihe_parameters` add those of US Core and IHE.
 """
 

@@ -12,7 +12,7 @@ import pytest
 from consilium.appkit.cli import idempotency, start_time
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network
-from tests.databases import ENGINES
+from tests.support.databases import ENGINES
 from tests.unit.appkit.cli.idempotency_fixtures import COMMANDS as COMMANDS, Clerk, Storage
 
 

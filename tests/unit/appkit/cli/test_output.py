@@ -14,7 +14,7 @@ from consilium.appkit.cli.output import ExitStatus, Report, example, exit_status
 from consilium.cli.error_catalogue import load_all
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 for _name in plugins.names():
     plugins.refusals(_name)  # adds the codes of applications

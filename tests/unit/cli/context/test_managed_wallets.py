@@ -15,7 +15,7 @@ from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 
 
 def test_a_managed_account_is_selected_by_its_folder_and_id(

@@ -11,7 +11,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
 

@@ -12,7 +12,7 @@ from consilium.config.layout import CONFIG_FILE, WALLET_FILE
 from consilium.config.loader import load_config, write_config
 from consilium.config.outbound import outbound_of
 from consilium.database.layout import ID_FILE
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 
 SHARED = '[database]\nurl = "postgresql://consilium@127.0.0.1/consilium"\n'
 

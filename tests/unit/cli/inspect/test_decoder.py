@@ -19,8 +19,8 @@ from consilium.cli.inspect.shape_builder import ShapeBuilder
 from consilium.cli.inspect.shapes import shapes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from scripts.tables import formats
-from tests.tables import for_each
+from scripts.tooling.docs import formats
+from tests.support.tables import for_each
 
 PROJECT = Path(__file__).resolve().parents[4]
 APPLICATIONS_GOLDEN = list(PROJECT.glob("src/consilium/applications/*/tests/golden/*.json"))

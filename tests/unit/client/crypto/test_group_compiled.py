@@ -11,7 +11,7 @@ from consilium.client.crypto import boxes, group, sharing
 from consilium.ledger import compiled
 from consilium.ledger.crypto import NEUTRAL_POINT
 from consilium.ledger.errors import Refused
-from tests.compiled_path import in_python, needs_compiled
+from tests.support.compiled_path import in_python, needs_compiled
 
 pytestmark = needs_compiled
 

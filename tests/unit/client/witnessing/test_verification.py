@@ -10,7 +10,7 @@ from consilium.client.witnessing.publications import require_consistent
 from consilium.client.witnessing.verification import earliest_by_log, verify_witnessed
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.client.witnessing.cases import cases, cosigned
 from tests.unit.ledger import receipts_world
 from tests.unit.ledger.world import key_of

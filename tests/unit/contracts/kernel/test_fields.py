@@ -9,8 +9,8 @@ import msgspec
 from consilium.appkit import plugins
 from consilium.contracts.kernel.fields import BELOW, reasons_of
 from consilium.ledger import codec
-from scripts.tables.contracts import wire_types
-from tests.tables import for_each
+from scripts.tooling.docs.contracts import wire_types
+from tests.support.tables import for_each
 
 TYPES = wire_types(plugins.registry().contracts)
 

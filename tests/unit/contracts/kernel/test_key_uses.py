@@ -6,7 +6,7 @@ import pytest
 
 from consilium.contracts.kernel import key_uses
 from consilium.testkit.simulation import thief
-from tests.suites import PROJECT
+from tests.support.suites import PROJECT
 
 OPERATIONS_BY_PHRASE = {
     "recording": {

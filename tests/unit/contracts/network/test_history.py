@@ -39,7 +39,7 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.kv import MemoryKV, Write
 from consilium.storage.staging import Staging
 from consilium.testkit.contracts import NORTH, SOUTH, START_MS, actor
-from tests.copying import PROJECT, released
+from tests.support.copying import PROJECT, released
 from tests.unit.contracts.network import history as h
 from tests.unit.contracts.network.history import NOTES, History, Kept, noting
 from tests.unit.storage.staging_fixtures import Source, fetch_blocks, fetch_leaves, fetch_state

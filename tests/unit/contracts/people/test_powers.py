@@ -12,7 +12,7 @@ from consilium.contracts.people import guardianship, representation
 from consilium.contracts.people.representation import Powers
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.contracts import care
 from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
 from tests.unit.contracts.golden_erasure_cases import erasure

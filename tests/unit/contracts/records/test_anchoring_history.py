@@ -9,7 +9,7 @@ import pytest
 from consilium.contracts.registry import SHARED
 from consilium.ledger import codec, execution
 from consilium.ledger.state import Overlay
-from tests.compiled_path import in_python, needs_compiled
+from tests.support.compiled_path import in_python, needs_compiled
 from tests.unit.contracts.records.anchoring_history import history
 
 RELEASED = {

@@ -9,7 +9,7 @@ from consilium.formats.care_plans.progress import Progress, has_run_out, schedul
 from consilium.formats.decision_support import ChartRecord
 from consilium.formats.terminology import Tables
 from consilium.gateway.care_plans.library import EXAMPLES
-from tests.suites import PROJECT
+from tests.support.suites import PROJECT
 from tests.unit.formats.care_plans.examples import applied, read
 
 VECTORS = json.loads((PROJECT / "tests/vectors/clinical/care_plans.json").read_text())

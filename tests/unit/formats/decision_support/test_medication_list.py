@@ -6,8 +6,8 @@ from pathlib import Path
 from consilium.formats import decision_support as cds, list_medications
 from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from consilium.formats.fhir.display import recorded_name
-from tests.clinical_vectors import LISTS, NOW_MS
-from tests.tables import for_each
+from tests.support.clinical_vectors import LISTS, NOW_MS
+from tests.support.tables import for_each
 from tests.unit.formats.decision_support.examples import (
     INTERACTIONS,
     check,

@@ -10,7 +10,7 @@ from consilium.gateway.app import connector_process
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
 from consilium.ledger.errors import Refused
-from tests.hospital_server import Hospital, running
+from tests.support.servers.hospital_server import Hospital, running
 
 END_SESSIONS = (
     "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity "

@@ -32,8 +32,8 @@ from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
-from tests.databases import institution_config
-from tests.hospital_server import Hospital, running
+from tests.support.databases import institution_config
+from tests.support.servers.hospital_server import Hospital, running
 from tests.unit.ingest.journals import journal_at
 
 pytestmark = pytest.mark.integration

@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from consilium.client.wallet import Wallet
 from consilium.config.loader import load_config
 from consilium.gateway.app.mllp_listener import running_mllp_listener
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 from tests.unit.gateway.mllp.road import FakeRoad
 from tests.unit.ingest.readers.hl7v2.messages import message, result
 

@@ -25,7 +25,7 @@ from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import authenticate_request
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 
 pytestmark = pytest.mark.integration
 

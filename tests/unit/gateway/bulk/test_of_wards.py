@@ -13,7 +13,7 @@ from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.bulk.wards.members import MEMBERS_MAX
 from consilium.gateway.smart import scopes
 from consilium.ingest.validation.patient_identifiers import says_who
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, Known, a_chart
 from tests.unit.gateway.stored import stored_bytes
 

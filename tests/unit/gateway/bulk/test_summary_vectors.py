@@ -10,8 +10,8 @@ import pytest
 from consilium.formats.fhir.dosage import UNSUPPORTED
 from consilium.gateway.bulk.summary.document import summarize
 from consilium.gateway.bulk.summary.sections import populate_sections
-from tests.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
-from tests.fhir_generator import RESOURCES, generate
+from tests.support.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
+from tests.support.fhir_generator import RESOURCES, generate
 from tests.unit.gateway.bulk.some_charts import a_chart, an_entry
 
 SECTIONS = {

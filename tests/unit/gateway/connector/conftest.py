@@ -17,7 +17,7 @@ from consilium.gateway.connector.sync_loop import SyncLoop
 from consilium.gateway.connector.wiring import open_connector
 from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, QueuedBatchStatus
 from consilium.ledger.errors import Refused
-from tests.hospital_server import Hospital, running
+from tests.support.servers.hospital_server import Hospital, running
 
 SECRET = bytes(32)
 

@@ -15,7 +15,7 @@ from joserfc.jwk import ECKey, KeySet, RSAKey
 
 from consilium.gateway.connector import keys
 from consilium.ledger.errors import Refused
-from tests.hospital_server import Hospital
+from tests.support.servers.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, patient
 
 pytestmark = pytest.mark.integration

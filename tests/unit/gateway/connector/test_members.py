@@ -9,7 +9,7 @@ from aiohttp import web
 
 from consilium.gateway.connector.source import Source
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.connector.conftest import allergy, patient
 
 pytestmark = pytest.mark.integration

@@ -16,8 +16,8 @@ from consilium.gateway.connector import http_client, search
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import ONCE_TRIES_MAX
 from consilium.ledger.errors import Refused
-from tests.certificates import self_signed
-from tests.hospital_server import Hospital
+from tests.support.servers.certificates import self_signed
+from tests.support.servers.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, allergy, patient
 
 pytestmark = pytest.mark.integration

@@ -7,7 +7,7 @@ import pytest
 from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus
 from consilium.gateway.connector.status import statuses
 from consilium.ledger.errors import Refused
-from tests.databases import database_url as database_url
+from tests.support.databases import database_url as database_url
 from tests.unit.gateway.connector.conftest import allergy, patient
 from tests.unit.ingest.journals import plaintext_in
 

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from consilium.gateway.connector import search, submission
 from consilium.ledger.errors import Refused
-from tests.hospital_server import Hospital
+from tests.support.servers.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, allergy, patient
 
 pytestmark = pytest.mark.integration

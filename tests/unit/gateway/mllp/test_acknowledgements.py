@@ -16,7 +16,7 @@ from consilium.gateway.mllp.frames import Frame
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review import store
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.mllp.conftest import Desk
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, header, message, result, segment
 

@@ -39,7 +39,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.testkit.memory.network import network, staff
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 
 def context_of(care, database):

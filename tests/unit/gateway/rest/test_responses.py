@@ -13,7 +13,7 @@ from aiohttp.test_utils import make_mocked_request
 from consilium.gateway.rest.outcomes import outcome
 from consilium.gateway.rest.responses import encode, read_resource
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.endpoints import PATIENT, FhirEndpoint
 
 pytestmark = pytest.mark.integration

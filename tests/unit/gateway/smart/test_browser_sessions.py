@@ -13,7 +13,7 @@ from consilium.contracts.people import identity
 from consilium.contracts.people.sessions import session_digest
 from consilium.gateway.rest.app import application
 from consilium.gateway.smart.clients import PORTAL
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.smart.hospital import Hospital
 
 pytestmark = pytest.mark.integration

@@ -10,7 +10,7 @@ from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.keysets import key_set
 from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 
 BACK = ("https://growth.example/back",)
 KEYS = {"keys": [ECKey.generate_key("P-384", auto_kid=True).as_dict(private=False)]}

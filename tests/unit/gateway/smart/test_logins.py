@@ -20,7 +20,7 @@ from consilium.gateway.smart.session_keys import SHIFT_MS
 from consilium.gateway.smart.store import Store
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
 
 pytestmark = pytest.mark.integration

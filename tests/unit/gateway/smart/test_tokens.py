@@ -18,7 +18,7 @@ from consilium.gateway.smart.server import SERVICE_ACCESS_S
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, NamedResource, WriteEffects, WriteStore
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import staff
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.smart.hospital import BACK, EC, MRN, RSA, proof, serving
 
 pytestmark = pytest.mark.integration

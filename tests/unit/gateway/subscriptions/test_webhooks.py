@@ -11,7 +11,7 @@ from consilium.gateway.subscriptions.models import Message
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.ledger.errors import Refused
-from tests.outbound_proxy import HOST, proxied_service
+from tests.support.servers.outbound_proxy import HOST, proxied_service
 from tests.unit.gateway.subscriptions.desk import hook
 
 

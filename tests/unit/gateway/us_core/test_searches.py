@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from consilium.formats.fhir.values import references
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.endpoints import PATIENT, chart_of
 from tests.unit.gateway.us_core.requirements import (
     BETWEEN,

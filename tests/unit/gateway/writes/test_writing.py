@@ -14,7 +14,7 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.smart import scopes
 from consilium.gateway.writes import incoming
 from consilium.ledger.errors import Refused
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.gateway.endpoints import FakeCharts, chart_of
 from tests.unit.gateway.writes.desk import FHIR, PATCH, Desk, open_desk
 

@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.ingest.correction_cases import (
     PENICILLIN,
     RIGHT_FACTS,

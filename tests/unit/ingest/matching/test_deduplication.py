@@ -19,7 +19,7 @@ from consilium.ingest.matching.fingerprints import canonical_content, parse
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.ingest.intake_fixtures import _intake
 
 PATIENT = {"resourceType": "Patient", "id": "p" * 20, "gender": "female", "birthDate": "1970-01-02"}

@@ -21,7 +21,7 @@ from consilium.ingest.queue import wiring
 from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 
 SOURCE = "https://ehr.example/fhir"
 WITHIN_S = 90.0

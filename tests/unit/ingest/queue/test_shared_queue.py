@@ -25,7 +25,7 @@ from consilium.ingest.validation.demographics import read_traits
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.memory.network import empty_network
-from tests.databases import institution_config, running_postgresql
+from tests.support.databases import institution_config, running_postgresql
 from tests.unit.ingest.journals import plaintext_in, rows_about, rows_of
 from tests.unit.ingest.queue.pipeline_fixtures import (
     ADA,

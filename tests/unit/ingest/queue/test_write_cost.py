@@ -18,7 +18,7 @@ from consilium.ingest.matching.tables import MARKS, SUMMARIES
 from consilium.ingest.queue.api import Change
 from consilium.ingest.queue.pipeline import COLLECT_STEPS_MAX
 from consilium.ledger import codec
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 from tests.unit.ingest.queue.pipeline_fixtures import (
     ADA,
     database_setting as database_setting,

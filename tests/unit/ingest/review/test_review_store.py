@@ -8,7 +8,7 @@ from consilium.ingest.review.bundles import decode_changes, encode_changes
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
-from tests.databases import leaked
+from tests.support.databases import leaked
 from tests.unit.ingest.review.review_store_fixtures import (
     INES,
     NORA,

@@ -14,7 +14,7 @@ from fhir.resources.R4B import get_fhir_model_class
 
 from consilium.formats.fhir.definitions import ElementDefinition, resource_types, types
 from consilium.ingest.validation.structure import check_resource
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.ingest.validation.models_of_r4b import WITHOUT_MODEL, model_faults
 
 PER_TYPE = 4

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consilium.node.app import healthcheck
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 from tests.unit.node.fake_node import FakeNode, served
 
 pytestmark = pytest.mark.integration

@@ -15,7 +15,7 @@ from consilium.node.custody.envelope_transfer import VERIFIED_BYTES_MAX
 from consilium.storage.vault import object_client
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.s3 import S3Vault, name_of
-from tests.s3_mock import Store, s3_mock
+from tests.support.servers.s3_mock import Store, s3_mock
 from tests.unit.node.custody.envelope_repair_fixtures import (
     chain as replicated,  # noqa: F401
     durability,

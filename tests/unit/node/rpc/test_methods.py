@@ -19,7 +19,7 @@ from consilium.node.rpc.dispatch import (
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.params import SUBMIT_TRANSACTIONS_MAX
 from tests.conftest import PROJECT
-from tests.tables import for_each
+from tests.support.tables import for_each
 from tests.unit.node.fake_node import GENESIS, FakeNode, event_at, transaction_id
 
 ID = transaction_id(b"one")

@@ -18,7 +18,7 @@ from consilium.config.sections import RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.rpc import clients, server as rpc
 from consilium.runtime.net import http_listener
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 from tests.unit.node.fake_node import TOKEN, FakeNode, Running, event_at, served, transaction_id
 
 pytestmark = pytest.mark.integration

@@ -26,7 +26,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.runtime.net.ports import Reservation
 from consilium.storage import chain
 from consilium.testkit.witness import LocalWitness, create_log, policy_text
-from tests.outside_witnesses import OpensslAuthority, serving
+from tests.support.servers.outside_witnesses import OpensslAuthority, serving
 from tests.unit.ledger.world import START_MS, STEP_MS, council, found, put
 
 pytestmark = pytest.mark.integration

@@ -8,7 +8,7 @@ import structlog.testing
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.certificate import Certificate
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 
 
 @pytest.fixture

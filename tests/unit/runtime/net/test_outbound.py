@@ -14,7 +14,7 @@ from consilium.config.sections import OutboundSection
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.outbound import Outbound
 from consilium.storage.vault.object_client import BucketAddress, ObjectClient
-from tests.outbound_proxy import HOST, PASSWORD, proxied_service
+from tests.support.servers.outbound_proxy import HOST, PASSWORD, proxied_service
 
 
 @pytest.mark.parametrize(

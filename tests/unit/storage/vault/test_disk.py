@@ -15,7 +15,7 @@ from consilium.storage.vault import disk, port, streams
 from consilium.storage.vault.disk import EnvelopeStore, Totals, Vault
 from consilium.storage.vault.port import PIECE_BYTES, check_all, is_intact
 from consilium.storage.vault.salvage import make_consistent, open_vault
-from tests.folders import contents_of
+from tests.support.folders import contents_of
 from tests.unit.storage.vault.disk_fixtures import digest_of, entry
 
 FIRST, SECOND, THIRD = entry(b"first"), entry(b"the second"), entry(b"")

@@ -18,8 +18,8 @@ from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
 from consilium.storage.vault.s3 import S3Vault, name_of
-from tests.certificates import self_signed
-from tests.s3_mock import Dialect, Store, s3_mock
+from tests.support.servers.certificates import self_signed
+from tests.support.servers.s3_mock import Dialect, Store, s3_mock
 
 pytestmark = pytest.mark.integration
 

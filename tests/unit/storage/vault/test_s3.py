@@ -16,7 +16,7 @@ from consilium.storage.vault.disk import Totals
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
 from consilium.storage.vault.s3 import RESTORED_SCAN_MS, S3Vault, name_of
-from tests.object_server import make_bucket, object_server
+from tests.support.servers.object_server import make_bucket, object_server
 
 pytestmark = pytest.mark.integration
 

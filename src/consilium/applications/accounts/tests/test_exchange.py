@@ -15,7 +15,7 @@ from consilium.applications.accounts.workflows.exchange import add_stock, exchan
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of, later
-from tests.databases import leaked
+from tests.support.databases import leaked
 
 
 @pytest.fixture

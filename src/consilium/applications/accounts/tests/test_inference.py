@@ -6,7 +6,7 @@ from consilium.applications.accounts import client
 from consilium.applications.accounts.contract import HOLDS
 from consilium.applications.accounts.tests.bank import bank
 from consilium.testkit.memory.network import later
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 
 async def test_equal_vouchers_are_interchangeable_but_spending_one_in_parts_links_the_visits():

@@ -11,7 +11,7 @@ from consilium.applications.accounts.tests.bank import bank
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import code_of
-from tests.databases import leaked, store_location
+from tests.support.databases import leaked, store_location
 
 
 @pytest.mark.parametrize("is_imported", [False, True])

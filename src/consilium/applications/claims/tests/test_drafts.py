@@ -35,7 +35,7 @@ from consilium.applications.claims.workflows.calls import CALLS
 from consilium.applications.claims.workflows.card_replacement import replace_card
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import network
-from tests.databases import leaked
+from tests.support.databases import leaked
 
 YESTERDAY = TODAY - timedelta(days=1)
 OTHER_ACCOUNT = b"a linked account"

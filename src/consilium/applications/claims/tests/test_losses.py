@@ -10,7 +10,7 @@ from consilium.applications.claims.database.store import ClaimsDatabase
 from consilium.applications.claims.tests.town import CLINIC, PLAN, billed, insured, town, visit
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
-from tests import lost_work
+from tests.support import lost_work
 
 
 @pytest.mark.integration

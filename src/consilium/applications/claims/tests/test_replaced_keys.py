@@ -3,7 +3,7 @@
 from consilium.applications.claims.tests.town import CLINIC, PLAN, billed, day, insured, town, visit
 from consilium.applications.claims.workflows import patient_claims
 from consilium.testkit.memory.network import network
-from tests.replaced_keys import replace_keys
+from tests.support.replaced_keys import replace_keys
 
 
 async def test_claims_are_answered_across_a_replacement_and_the_old_keys_open_no_new_claim(tmp_path):

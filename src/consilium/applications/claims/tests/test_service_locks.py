@@ -7,7 +7,7 @@ from consilium.applications.claims.routes import service
 from consilium.database import open_database
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import empty_network
-from tests.databases import database as database, database_url as database_url
+from tests.support.databases import database as database, database_url as database_url
 
 
 @pytest.mark.integration

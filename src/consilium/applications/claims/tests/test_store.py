@@ -31,7 +31,7 @@ from consilium.applications.claims.tests.store_fixtures import (
 from consilium.database import backends
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of
-from tests.databases import leaked, store_location
+from tests.support.databases import leaked, store_location
 
 CANARIES = (
     *(

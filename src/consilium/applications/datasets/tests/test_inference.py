@@ -17,7 +17,7 @@ from consilium.client.operations.network import governance
 from consilium.client.operations.network.history import accesses_of
 from consilium.contracts.records.records import PATIENTS
 from consilium.testkit.memory.network import code_of
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 
 async def test_no_transaction_of_a_sale_contains_a_patient_id_or_pseudonym(

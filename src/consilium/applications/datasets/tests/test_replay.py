@@ -9,15 +9,16 @@ from typing import Any
 import pytest
 
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import comparing, report
-from scripts.known_answers.reading import read_folder
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, comparing, report
+from scripts.tooling.cases.reading import read_folder
+from scripts.tooling.cases.replaying import replay
 from tests.conftest import test_data as test_data
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
-    cases, adapter = _cases.read(_cases.parse([str(folder), *options]), _cases.adapters())
+    cases, adapter = cases_command.read(
+        cases_command.parse([str(folder), *options]), cases_command.adapters()
+    )
     return report.as_json(
         (await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
     )

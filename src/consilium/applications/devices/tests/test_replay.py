@@ -11,9 +11,8 @@ from typing import Any
 import pytest
 
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import report
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, report
+from scripts.tooling.cases.replaying import replay
 from tests.conftest import test_data as test_data
 
 EIGHT = 1_772_438_400  # 2026-03-02T08:00Z, in seconds
@@ -26,7 +25,7 @@ def at(minutes: float) -> str:
 
 async def replayed(folder: Path, *only: str) -> dict[str, Any]:
     typed = [str(folder), *(("--only", *only) if only else ())]
-    cases, adapter = _cases.read(_cases.parse(typed), _cases.adapters())
+    cases, adapter = cases_command.read(cases_command.parse(typed), cases_command.adapters())
     done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)
     return report.as_json(done.outcomes)
 

@@ -7,7 +7,7 @@ from consilium.applications.prescription.database.schema import SCHEMA as SCHEMA
 from consilium.applications.prescription.database.tables import SlipTables as SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept as Kept
 from consilium.applications.prescription.model.last_seen import Seen
-from tests.databases import store_location
+from tests.support.databases import store_location
 
 ADA, PHARMACY = b"Ada's ledger id.", b"the pharmacy's id"
 CLAIMED = Seen(

@@ -12,7 +12,7 @@ from consilium.applications.prescription.workflows import medication_list
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.ledger.errors import Refused
-from tests import lost_work
+from tests.support import lost_work
 
 
 @pytest.mark.integration

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -12,16 +11,18 @@ import pytest
 
 from consilium.testkit.memory.chain import START_MS
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import report
-from scripts.known_answers.replaying import replay
-from tests.conftest import PROJECT, test_data as test_data
+from scripts.tooling import command_line
+from scripts.tooling.cases import command as cases_command, report
+from scripts.tooling.cases.replaying import replay
+from tests.conftest import test_data as test_data
 
 DAY = "2026-03-02T{}:00+00:00"
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
-    cases, adapter = _cases.read(_cases.parse([str(folder), *options]), _cases.adapters())
+    cases, adapter = cases_command.read(
+        cases_command.parse([str(folder), *options]), cases_command.adapters()
+    )
     done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)
     return report.as_json(done.outcomes)
 
@@ -198,7 +199,7 @@ async def test_an_unknown_operation_fails_only_its_own_replay_case(tmp_path: Pat
 async def test_replaying_the_recorded_cases_gives_the_expected_outcomes(test_data: Path) -> None:
     """All but the large case, and what is older than the clock of this node."""
     folder = test_data / "prescriptions"
-    cases, adapter = _cases.read(_cases.parse([str(folder)]), _cases.adapters())
+    cases, adapter = cases_command.read(cases_command.parse([str(folder)]), cases_command.adapters())
     times = {case.id: adapter.time_ms(case.asked[0].step) or START_MS for case in cases}
     chosen = [case for case in cases if not case.is_large and times[case.id] >= START_MS]
     assert len(chosen) >= 46
@@ -219,7 +220,7 @@ def test_the_replay_script_runs_a_backdated_case_on_real_nodes(tmp_path: Path) -
     case = {"id": "a", "files": ["a.json"], "steps": steps, "final": {"rx1": {"left": 0}}}
     folder = write(tmp_path, case, a=[request(), dispense(1, 60)])
     ran = subprocess.run(
-        [sys.executable, PROJECT / "scripts" / "_cases.py", folder, "--json", "--keep", tmp_path / "kept"],
+        [*command_line("cases.command"), folder, "--json", "--keep", tmp_path / "kept"],
         capture_output=True,
         text=True,
         check=False,

@@ -20,7 +20,7 @@ from consilium.applications.prescription.tests.slip_store_fixtures import (
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
-from tests.databases import leaked, store_location
+from tests.support.databases import leaked, store_location
 
 
 async def test_an_institution_saves_the_view_under_the_prefix_of_the_full_code(location):

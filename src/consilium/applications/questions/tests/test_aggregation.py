@@ -19,7 +19,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of, network
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from consilium.applications.questions import client
 from consilium.applications.questions.client import queries
 from consilium.applications.questions.tests.study import study
 from consilium.client.operations.network.history import accesses_of
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 
 @pytest.mark.integration

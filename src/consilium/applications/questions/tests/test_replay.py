@@ -8,16 +8,17 @@ from typing import Any
 import pytest
 
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import comparing, report
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, comparing, report
+from scripts.tooling.cases.replaying import replay
 from tests.conftest import test_data as test_data
 
 OURS = ("budget-epsilon", "budget-spend", "k-adult-k20", "k-adult-k20-one-less", "k-adult-raw")
 
 
 async def replayed(folder: Path, *names: str) -> dict[str, Any]:
-    cases, adapter = _cases.read(_cases.parse([str(folder), "--only", *names]), _cases.adapters())
+    cases, adapter = cases_command.read(
+        cases_command.parse([str(folder), "--only", *names]), cases_command.adapters()
+    )
     return report.as_json(
         (await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
     )

@@ -15,7 +15,7 @@ from consilium.applications.questions.tests.store_fixtures import (
     write_earlier_files,
 )
 from consilium.ledger.api import Refused
-from tests.databases import leaked, store_location
+from tests.support.databases import leaked, store_location
 
 
 @pytest.mark.parametrize("is_imported", [False, True])

@@ -14,10 +14,10 @@ from consilium.applications.recovery.routes.patients import MEDICAL_RECORD
 from consilium.config.portal_address import addresses
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import RECORD_NUMBERS, Caller, Gateway
-from tests.notification_servers import Servers
 from tests.portal import at_work
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import PASSPHRASE, PHONE, Visitor
+from tests.support.servers.notification_servers import Servers
 from tests.unit.gateway.smart.hospital import Provider
 
 WAIT_MINUTES = 10

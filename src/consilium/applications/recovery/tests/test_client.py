@@ -11,7 +11,7 @@ from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
 from consilium.testkit.memory.network import code_of, network, staff
-from tests.network_settings import with_veto_period
+from tests.support.network_settings import with_veto_period
 
 WAIT_MS = 600_000
 

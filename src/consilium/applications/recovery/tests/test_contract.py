@@ -17,7 +17,7 @@ from consilium.contracts.people import (
 from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
-from tests.network_settings import with_veto_period
+from tests.support.network_settings import with_veto_period
 from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from consilium.applications.recovery import client
 from consilium.applications.recovery.tests.client_fixtures import proposed
 from consilium.testkit.memory.network import network
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 
 async def test_a_stranger_sees_the_account_its_guardian_and_the_new_key_but_no_name_or_secret():

@@ -21,7 +21,7 @@ from consilium.contracts.access.death import VETO_MS
 from consilium.contracts.kernel.calendar import DAY_MS, day_of
 from consilium.database.managed_wallets import ManagedWallets, StoredWallet
 from consilium.testkit.memory.network import code_of, network, staff
-from tests.databases import database as database, database_url as database_url
+from tests.support.databases import database as database, database_url as database_url
 
 BORN = date(1980, 5, 17)
 ENDED = "recovery.invitation_ended"

@@ -57,7 +57,6 @@ from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.memory.network import code_of
 from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, gateway_of
-from tests.notification_servers import notification_servers
 from tests.portal import at_work
 from tests.portal.conftest import (
     browser_program as browser_program,
@@ -65,6 +64,7 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 from tests.portal.visitor import LAPTOP, PASSPHRASE, Visitor
+from tests.support.servers.notification_servers import notification_servers
 from tests.unit.gateway.smart.hospital import Provider, serving
 
 pytestmark = [

@@ -7,7 +7,7 @@ from hashlib import sha256
 from consilium.applications.register import client
 from consilium.applications.register.tests.samples import made
 from consilium.testkit.memory.network import code_of, network
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 PROTOCOL = b"%PDF-1.7 a protocol that a competitor has guessed correctly"
 

@@ -10,9 +10,8 @@ import pytest
 
 from consilium.applications.register.tests.samples import PAIN, study
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import report
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, report
+from scripts.tooling.cases.replaying import replay
 from tests.conftest import test_data as test_data
 
 SOONER = {**PAIN, "timeFrame": "4 weeks"}
@@ -29,8 +28,8 @@ HISTORY = [
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
-    known = {"register": _cases.adapters()["register"]}
-    cases, adapter = _cases.read(_cases.parse([str(folder), *options]), known)
+    known = {"register": cases_command.adapters()["register"]}
+    cases, adapter = cases_command.read(cases_command.parse([str(folder), *options]), known)
     return report.as_json(
         (await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
     )

@@ -26,7 +26,7 @@ from consilium.formats import dates, read_json
 from consilium.formats.decision_support import ChartRecord
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of
-from tests.databases import leaked
+from tests.support.databases import leaked
 from tests.unit.formats.decision_support.examples import chart, concept
 
 ADA, BEN = b"a" * 16, b"b" * 16

@@ -15,7 +15,7 @@ from consilium.client import events_of
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from consilium.testkit.memory.network import later
-from tests.chain_observer import mentioning
+from tests.support.chain_observer import mentioning
 
 
 async def test_a_voucher_reveals_its_programme_and_the_pseudonyms_other_rewards_but_no_secret():

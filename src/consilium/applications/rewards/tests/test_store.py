@@ -5,7 +5,7 @@ import msgspec
 from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.rewards.database.schema import SCHEMA
-from tests.databases import leaked
+from tests.support.databases import leaked
 
 PENDING, REPORTED = Kept(b"pending", ("MEMBER-SECRET",)), Kept(b"reported", ("KEPT-SECRET",))
 

@@ -12,7 +12,7 @@ from consilium.applications.supply.workflows import goods_in
 from consilium.applications.supply.workflows.verify import verify
 from consilium.database import lost_operations
 from consilium.ledger.errors import Refused
-from tests import lost_work
+from tests.support import lost_work
 
 
 async def error_code(trader: Trader, text: str) -> str | None:

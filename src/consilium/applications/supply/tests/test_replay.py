@@ -24,9 +24,8 @@ from consilium.applications.supply.tests.market import (
     sold,
 )
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import reading, report
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, reading, report
+from scripts.tooling.cases.replaying import replay
 from tests.conftest import test_data as test_data
 
 PARTIES = {"maker": MAKER, "wholesaler": WHOLESALER, "pharmacy1": PHARMACY}
@@ -59,7 +58,9 @@ FINAL = {
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
-    cases, adapter = _cases.read(_cases.parse([str(folder), *options]), _cases.adapters())
+    cases, adapter = cases_command.read(
+        cases_command.parse([str(folder), *options]), cases_command.adapters()
+    )
     small = [one for one in cases if len(one.asked) < 500]
     done = await replay(small, adapter, lambda text: None, open_network=MemoryCluster)
     return report.as_json(done.outcomes)

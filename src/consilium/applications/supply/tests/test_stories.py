@@ -11,9 +11,8 @@ import pytest
 from consilium.applications.supply.tests.market import document
 from consilium.applications.supply.tests.stories import PARTIES, Event, stories
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import report
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, report
+from scripts.tooling.cases.replaying import replay
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +41,7 @@ def write(folder: Path) -> None:
 @pytest.mark.timeout(600)
 async def test_the_story_cases_replay_with_their_expected_results(tmp_path: Path) -> None:
     write(tmp_path)
-    cases, adapter = _cases.read(_cases.parse([str(tmp_path)]), _cases.adapters())
+    cases, adapter = cases_command.read(cases_command.parse([str(tmp_path)]), cases_command.adapters())
     done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)
     found = report.as_json(done.outcomes)
     assert (found["differ"], found["not_replayable"]) == ([], [])

@@ -35,8 +35,8 @@ from consilium.applications.trials.tests.client_fixtures import (
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
 from consilium.testkit.memory.network import DAY_MS, code_of, later, network, staff
-from tests import lost_work
-from tests.replaced_keys import replace_keys
+from tests.support import lost_work
+from tests.support.replaced_keys import replace_keys
 
 
 async def test_a_blinded_trial_runs_from_enrolment_to_the_final_report(tmp_path: Path) -> None:

@@ -13,9 +13,8 @@ from consilium.applications.trials.contract.trial import Design
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import allocation_list
 from consilium.testkit.memory.cluster import MemoryCluster
-from scripts import _cases
-from scripts.known_answers import report
-from scripts.known_answers.replaying import replay
+from scripts.tooling.cases import command as cases_command, report
+from scripts.tooling.cases.replaying import replay
 from tests.conftest import test_data as test_data
 
 PAIRS = "same-person"
@@ -23,8 +22,8 @@ PAIRS = "same-person"
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
-    known = {"trials": _cases.adapters()["trials"]}
-    cases, adapter = _cases.read(_cases.parse([str(folder), *options]), known)
+    known = {"trials": cases_command.adapters()["trials"]}
+    cases, adapter = cases_command.read(cases_command.parse([str(folder), *options]), known)
     asked = [one for one in cases if one.id != PAIRS]
     return report.as_json(
         (await replay(asked, adapter, lambda text: None, open_network=MemoryCluster)).outcomes

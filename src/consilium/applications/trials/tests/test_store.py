@@ -20,7 +20,7 @@ from consilium.applications.trials.tests.store_fixtures import (
 )
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of
-from tests.databases import leaked, store_location
+from tests.support.databases import leaked, store_location
 
 
 @pytest.fixture

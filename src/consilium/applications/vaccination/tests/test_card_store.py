@@ -21,7 +21,7 @@ from consilium.applications.vaccination.tests.messages import rxa, vxu
 from consilium.contracts.api import about_key
 from consilium.database import Database
 from consilium.ledger.errors import Refused
-from tests.databases import database as database, database_url as database_url
+from tests.support.databases import database as database, database_url as database_url
 from tests.unit.ingest.readers.hl7v2.converting import Converted
 
 ACCOUNT = b"a" * 16

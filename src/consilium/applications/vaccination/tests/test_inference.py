@@ -6,7 +6,7 @@ from consilium.applications.vaccination import client
 from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.model.vaccines import Code
 from consilium.applications.vaccination.tests.clinic import ada, clinic
-from tests.chain_observer import mentioning, transactions
+from tests.support.chain_observer import mentioning, transactions
 
 
 async def test_the_chain_shows_the_issuer_but_no_field_and_does_not_link_two_certificates():

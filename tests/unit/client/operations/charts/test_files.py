@@ -30,7 +30,7 @@ from consilium.node.rpc.streams import VaultStreams
 from consilium.storage.vault import disk as vaults, rows, streams as vault_streams
 from consilium.storage.vault.disk import Vault
 from consilium.testkit.memory.network import MemoryNetwork, code_of, network
-from tests.certificates import self_signed
+from tests.support.servers.certificates import self_signed
 from tests.unit.client.rpc.failover_fixtures import silent
 from tests.unit.node.fake_node import FakeNode
 

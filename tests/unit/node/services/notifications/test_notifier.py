@@ -31,9 +31,15 @@ from consilium.node.services.notifications.outcomes import Outcome
 from consilium.runtime.files import SECRET_MODE
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 from consilium.testkit.contracts import NORTH, PAUL, PETRA, anchoring, granting
-from tests.certificates import self_signed
-from tests.databases import leaked
-from tests.notification_servers import PORTAL_URL, SENDER, Device, base64url, notification_servers
+from tests.support.databases import leaked
+from tests.support.servers.certificates import self_signed
+from tests.support.servers.notification_servers import (
+    PORTAL_URL,
+    SENDER,
+    Device,
+    base64url,
+    notification_servers,
+)
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.contracts.golden_lost_key_cases import replacing

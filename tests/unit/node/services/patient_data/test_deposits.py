@@ -7,7 +7,7 @@ from consilium.client.rpc.deposit_calls import Deposit
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_data import deposits
-from tests.databases import leaked
+from tests.support.databases import leaked
 
 ADA = Deposit(b"a" * 16, "trials", b"r" * 16, b"t" * 16, "Ada, 020 7946 0000", 3 * DAY_MS)
 BEA = Deposit(b"b" * 16, "trials", b"r" * 16, b"u" * 16, "Bea, 020 7946 0001", 9 * DAY_MS)

@@ -18,7 +18,7 @@ from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.memory.network import MemoryNetwork
 from consilium.testkit.memory.rpc import MemoryRpcClient
-from tests.databases import institution_config
+from tests.support.databases import institution_config
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
 QUESTIONS_PER_DAY = 20

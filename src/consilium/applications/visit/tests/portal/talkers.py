@@ -12,7 +12,7 @@ import pytest
 from playwright.async_api import BrowserContext, Page, Route
 
 from consilium.applications.visit.tests.portal.alone import Alone, alone
-from scripts._portal import ROOT, WEB
+from scripts.tooling.distribution.portal_build import ROOT, WEB
 from tests.portal.visitor import PATIENCE_MS, POLL_MS, Visitor, new_context
 
 HERE: Final = Path(__file__).parent

@@ -1,0 +1,1 @@
+"""Build the wheel, the portal, the compiled extension and a signed release."""

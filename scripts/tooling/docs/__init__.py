@@ -1,0 +1,1 @@
+"""Generate the manual's tables and pictures, and build its site."""

@@ -1,0 +1,1 @@
+"""Find a Python, and build the virtual environment that the commands use."""

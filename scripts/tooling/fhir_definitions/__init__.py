@@ -1,0 +1,1 @@
+"""Derive the product's FHIR tables from HL7's definitions."""

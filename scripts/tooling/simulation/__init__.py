@@ -1,0 +1,1 @@
+"""The commands that run the simulators: `scripts/simulate` and `scripts/twins`."""
