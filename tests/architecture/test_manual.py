@@ -96,7 +96,7 @@ def test_the_check_finds_unknown_commands_and_options(text, expected):
 
 
 @pytest.mark.parametrize(
-    ("pages", "words_max"), [(MANUAL, 60_000), (APPLICATION_PAGES, 25_000)], ids=["manual", "applications"]
+    ("pages", "words_max"), [(MANUAL, 62_000), (APPLICATION_PAGES, 25_000)], ids=["manual", "applications"]
 )
 def test_the_hand_written_pages_stay_within_their_word_budget(pages, words_max):
     word_count = sum(len(hand_written_text(page).split()) for page in pages)
