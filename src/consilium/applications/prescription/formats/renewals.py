@@ -47,6 +47,17 @@ def find_by_name(chart: Sequence[Resource], name: str) -> Resource | None:
     )
 
 
+def active_orders_like(order: Resource, chart: Sequence[Resource]) -> list[Resource]:
+    """Return the chart's active orders for the same medication as an order, which may be one of them."""
+    names = _names(order, chart)
+    return [
+        other_order
+        for other_order in _orders(chart)
+        if other_order.get("status") == "active"
+        and (other_order is order or not names.isdisjoint(_names(other_order, chart)))
+    ]
+
+
 def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: datetime) -> dict[str, Any]:
     """Return a new request that refers to an order, and has its medication, dosage, quantity and sensitivity.
 
@@ -69,7 +80,7 @@ def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: 
         **_medication_elements(order, chart),
         "subject": {"reference": f"Patient/{patient.hex()}"},
         "authoredOn": now.isoformat(timespec="seconds"),
-        "dosageInstruction": _undated_dosage(order),
+        "dosageInstruction": undated_dosage(order),
         "dispenseRequest": {
             name: earlier_dispense[name] for name in _DISPENSE_ELEMENTS if name in earlier_dispense
         },
@@ -82,7 +93,7 @@ def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: 
     return {name: value for name, value in request.items() if value}
 
 
-def _undated_dosage(order: Resource) -> list[dict[str, Any]]:
+def undated_dosage(order: Resource) -> list[dict[str, Any]]:
     """Return an order's dosage, or no steps if it is for fixed dates. Those could end a refill immediately."""
     steps = copy.deepcopy(values.parts(order.get("dosageInstruction")))
     for timing in (timing for step in steps for timing in values.parts(step.get("timing"))):

@@ -12,8 +12,9 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes.ordering import Id
-from consilium.applications.prescription.routes.shared import exclusive, require_readable
+from consilium.applications.prescription.routes.shared import exclusive, require_readable, saved_slips_of
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, with_current_state
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE, SlipStore
@@ -38,13 +39,16 @@ async def cancel(context: Context, request: Request) -> Response:
     chart shows it as stopped, as it does one that has been dispensed in full.
     """
     patient = bytes.fromhex(request.value.patient)
-    saved_slips = await LazyStore(context.database, SCHEMA_MODULE).run(
-        lambda transaction: SlipTables(transaction).of_patient(patient)
-    )
-    slips = (saved_slip.slip() for _, saved_slip in saved_slips)
+    slips = (saved_slip.slip() for saved_slip in await saved_slips_of(context, patient))
     slip = next((slip for slip in slips if chart_entries.order_id(slip) == request.value.order), None)
     if slip is None or not await context.visible([patient]):
         raise contract.UNKNOWN("this institution has no such prescription for the patient")
+    await stop(context, slip, patient)
+    return Response(patients=[patient])
+
+
+async def stop(context: Context, slip: View, patient: bytes) -> SlipStatus:
+    """Cancel or suspend one of the institution's prescriptions, update its chart entry, and return its status."""
     dispensing_point = DispensingPoint.at(context.desk)
     async with exclusive(context, slip):
         signed_text = (await require_readable(context.desk, await client.show(context.session, slip))).text
@@ -57,7 +61,7 @@ async def cancel(context: Context, request: Request) -> Response:
             entry |= {"status": "stopped", "statusReason": {"text": "stopped by the prescriber"}}
         await filing.update(context.database, "prescription", entry)
         await dispensing_point.save(status)
-    return Response(patients=[patient])
+    return status
 
 
 async def _prevent_dispensing(context: Context, status: SlipStatus) -> SlipStatus:

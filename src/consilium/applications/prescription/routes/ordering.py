@@ -12,6 +12,8 @@ from consilium.appkit import Context, Request, Response, RouteError, hooks, term
 from consilium.applications.prescription.errors import NO_EARLIER_ORDER
 from consilium.applications.prescription.formats import renewals
 from consilium.applications.prescription.model.drug_search import DrugIndex, Product
+from consilium.applications.prescription.routes.shared import saved_slips_of
+from consilium.applications.prescription.workflows import chart_entries
 
 PRODUCTS_MAX: Final = 20
 INDEX_LIFETIME_MS: Final = 60_000
@@ -53,6 +55,8 @@ class Refill(msgspec.Struct, frozen=True):
         is_early: Whether the earlier order's supply should still last.
         was_stopped: Whether the earlier order was stopped, cancelled or suspended.
         needs_dosage: Whether the copy lacks a dosage, because the earlier order had none or had one for fixed dates.
+        ends_on_change: Whether signing the copy with another dosage ends the earlier order's prescription.
+        has_other_orders: Whether the medication has an active order that this institution cannot end.
     """
 
     parameters: dict[str, Any]
@@ -60,6 +64,8 @@ class Refill(msgspec.Struct, frozen=True):
     is_early: bool
     was_stopped: bool
     needs_dosage: bool
+    ends_on_change: bool
+    has_other_orders: bool
 
 
 async def search_drugs(context: Context, request: Request) -> list[Product]:
@@ -99,12 +105,22 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     if ordered_on is not None and now.date() - ordered_on <= timedelta(days=1):
         parameters.append({"name": "not-duplicate", "valueString": f"refill of the order of {ordered_on}"})
     draft_body = {"resourceType": "Parameters", "parameter": parameters}
+    own_ids = {
+        chart_entries.order_id(saved_slip.slip())
+        for saved_slip in await saved_slips_of(context, patient)
+        if saved_slip.seen and saved_slip.seen.clinic == context.session.identity.hex()
+    }
     refill = Refill(
         draft_body,
         ordered_on,
         is_early=order.get("status") != "cancelled" and renewals.is_early(order, now.date()),
         was_stopped=order.get("status") in ("cancelled", "on-hold", "stopped"),
         needs_dosage="dosageInstruction" not in new_order,
+        ends_on_change=not own_ids.isdisjoint(chart_entries.order_ids(order)),
+        has_other_orders=any(
+            own_ids.isdisjoint(chart_entries.order_ids(active_order))
+            for active_order in renewals.active_orders_like(order, chart)
+        ),
     )
     return Response(refill, patients=[patient])
 

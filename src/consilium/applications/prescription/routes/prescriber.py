@@ -34,7 +34,7 @@ from consilium.applications.prescription.formats import display, orders
 from consilium.applications.prescription.model import document, slip as slips
 from consilium.applications.prescription.model.document import Limits, Prescription, Text
 from consilium.applications.prescription.model.draft import Draft
-from consilium.applications.prescription.routes import messages, order_details
+from consilium.applications.prescription.routes import dose_changes, messages, order_details
 from consilium.applications.prescription.routes.shared import (
     categories_of,
     exclusive,
@@ -194,12 +194,23 @@ async def sign(context: Context, request: Request) -> Response:
         if draft.state == "cancelled":
             raise contract.CANCELLED("the draft was cancelled")
         slip_status = await dispensing_point.resume(slip) or await _issued_status(context, draft)
+        is_ended = slip_status is not None and slip_status.state.state in ("cancelled", "replaced")
+        issued_text = (slip_status and slip_status.text) or signed_text
+        outdated = (
+            [] if is_ended else await dose_changes.outdated_prescriptions(context, draft.patient, issued_text)
+        )
         slip_status = slip_status or await prescribing.issue_signed(
-            dispensing_point, slips.require_whole(slip), signed_text, draft.siblings
+            dispensing_point,
+            slips.require_whole(slip),
+            signed_text,
+            draft.siblings,
+            dose_changes.replaceable(outdated),
         )
         draft = await _record_issued(context, dispensing_point, draft, slip_status)
         if slip_status.state.state not in ("cancelled", "replaced"):
             await _answer_refill_request(context, draft)
+    if draft.patient is not None:  # This needs the other slips' locks, which can be the one above.
+        await dose_changes.stop_all(context, draft.patient, outdated)
     token = (
         {"identifier": [{"system": TOKEN_SYSTEM, "value": slip.code}]} if isinstance(slip, slips.Slip) else {}
     )

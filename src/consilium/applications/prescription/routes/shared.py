@@ -7,12 +7,15 @@ from contextlib import AbstractAsyncContextManager
 from functools import wraps
 from typing import Any, Final
 
-from consilium.appkit import Context, Desk, Request, RouteError, sensitivity
+from consilium.appkit import Context, Desk, LazyStore, Request, RouteError, sensitivity
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.errors import RESTRICTED
+from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
 from consilium.client import is_erased
 from consilium.formats import strict
 from consilium.ledger.api import Refused
@@ -40,6 +43,14 @@ def exclusive(context: Context, slip: View) -> AbstractAsyncContextManager[None]
     """Return a context in which no other request of this institution changes the prescription."""
     lock_number = context.database.lookup("prescription.lock", slip.view.secret)[0] % LOCKS
     return context.database.exclusive(f"prescription-{lock_number}", LOCK_TIMEOUT_S)
+
+
+async def saved_slips_of(context: Context, patient: bytes) -> list[Kept]:
+    """Return the patient's slips that this institution has saved, as their issuer or as a pharmacy."""
+    rows = await LazyStore(context.database, SCHEMA_MODULE).run(
+        lambda transaction: SlipTables(transaction).of_patient(patient)
+    )
+    return [saved_slip for _, saved_slip in rows]
 
 
 def categories_of(prescription: Prescription) -> frozenset[int]:

@@ -407,6 +407,64 @@ async def test_a_prescriber_stops_a_prescription_that_has_reached_a_pharmacy(
     assert (await town.ehr.post(REFILLS, query)).json["was_stopped"]
 
 
+async def refilled(town: Any, patient: bytes, entry: dict[str, Any], dosage: str = "") -> Any:
+    """Sign a copy of a chart's order as the portal does, twice, and return the second Task."""
+    query = {"patient": patient.hex(), "order": f"MedicationRequest/{entry['id']}"}
+    refill = (await town.ehr.post(REFILLS, query)).json
+    if dosage:
+        refill["parameters"]["parameter"][0]["resource"]["dosageInstruction"] = [{"text": dosage}]
+    (task,) = of_type((await town.ehr.post(DRAFT, refill["parameters"])).json, "Task")
+    body = signature(task, town.ehr.wallet, town.session.chain_id)
+    for _ in range(2):
+        reply = await town.ehr.post(f"/fhir/Task/{task['id']}/$sign", body)
+        assert (reply.status, reply.json.get("status")) == (200, "ready"), reply.text
+    await town.cluster.wait_level()
+    return SimpleNamespace(refill=refill, token=reply.json["identifier"][0]["value"], text=reply.text)
+
+
+async def test_a_change_of_dosage_ends_the_prescription_and_its_plain_refills(town: Any) -> None:
+    patient = await town.practice.patient("Rosalind", "Franklin")
+    own = SimpleNamespace(**vars(town) | {"ada": patient})
+    first_token = await signed(own, await drafted(own, chart=True))
+    (entry,) = await chart(town.ehr, patient, "MedicationRequest", 1)
+    plain = await refilled(town, patient, entry)
+    assert (plain.refill["ends_on_change"], plain.refill["has_other_orders"]) == (True, False)
+    assert (await client.look(town.session, slips.read(first_token))).state.state == "issued"
+
+    changed = await refilled(town, patient, entry, "Two capsules three times a day.")
+    replies = [
+        await town.counter.post(DISPENSE, parameters(token=token))
+        for token in (first_token, plain.token, changed.token)
+    ]
+    assert [reply.code for reply in replies[:2]] == ["prescription.replaced", "prescription.cancelled"]
+    assert replies[2].status == 200
+    entries = await chart(town.ehr, patient, "MedicationRequest", 3)
+    old_entries = [one for one in entries if one["dosageInstruction"] == entry["dosageInstruction"]]
+    assert [one["status"] for one in old_entries] == ["cancelled", "cancelled"]
+
+
+async def test_a_change_of_dosage_suspends_a_prescription_that_a_pharmacy_holds(town: Any) -> None:
+    patient = await town.practice.patient("Dorothy", "Hodgkin")
+    own = SimpleNamespace(**vars(town) | {"ada": patient})
+    token = parameters(token=await signed(own, await drafted(own, chart=True)))
+    assert (await town.counter.post("/fhir/Task/$accept", token)).status == 200
+    await town.cluster.wait_level()
+    (entry,) = await chart(town.ehr, patient, "MedicationRequest", 1)
+    changed = await refilled(town, patient, entry, "Two capsules three times a day.")
+    assert "A pharmacy holds the earlier prescription" in changed.text
+    assert (await town.counter.post(DISPENSE, token)).code == "prescription.on_hold"
+
+
+async def test_a_refill_says_that_an_order_from_another_system_cannot_be_ended(town: Any) -> None:
+    patient = await town.practice.patient("Barbara", "McClintock")
+    assert (
+        await town.ehr.post("/fhir/MedicationRequest", order(patient, town.session.clock_ms))
+    ).status == 201
+    (entry,) = await chart(town.ehr, patient, "MedicationRequest", 1)
+    refill = (await refilled(town, patient, entry, "Two capsules three times a day.")).refill
+    assert (refill["ends_on_change"], refill["has_other_orders"]) == (False, True)
+
+
 async def test_only_a_declined_order_keeps_its_dispense_out_of_the_chart(town: Any) -> None:
     patient = await town.practice.patient("Tu", "Youyou")
     own = SimpleNamespace(**vars(town) | {"ada": patient})

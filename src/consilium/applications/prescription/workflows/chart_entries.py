@@ -88,6 +88,15 @@ def order_id(slip: View) -> str:
     return _resource_id(slip, "")
 
 
+def order_ids(element: Mapping[str, Any]) -> set[str]:
+    """Return the results of `order_id` among the identifiers of a MedicationRequest or of a reference to one."""
+    return {
+        values.text(identifier.get("value"))
+        for identifier in values.parts(element.get("identifier"))
+        if identifier.get("system") == ORDER_SYSTEM
+    }
+
+
 def _resource_id(slip: View, dispense_id: str) -> str:
     return "rx-" + _ID.digest(slip.document_key, dispense_id.encode())[:16].hex()
 

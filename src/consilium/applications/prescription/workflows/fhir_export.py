@@ -53,7 +53,7 @@ _STATES: Final[dict[State, _StatusCodes]] = {
 
 def write_request(status: SlipStatus, time_ms: int) -> bytes:
     """Return the doctor's MedicationRequest with its status at the given block time."""
-    request = dict(_original_request(_require_text(status).prescription))
+    request = dict(original_request(_require_text(status).prescription))
     status_codes = _STATES[state_of(status, time_ms)]
     # In FHIR, `cancelled` implies that nothing has been dispensed.
     is_begun = status_codes.request == "cancelled" and bool(status.given)
@@ -184,7 +184,7 @@ def _require_text(status: SlipStatus) -> Text:
     return status.text
 
 
-def _original_request(prescription: Prescription) -> dict[str, Any]:
+def original_request(prescription: Prescription) -> dict[str, Any]:
     """Return the MedicationRequest from the doctor's document."""
     requests = document_of(prescription.bundle).of("MedicationRequest")
     matching_requests = [request for request in requests if request.id == prescription.request]

@@ -164,10 +164,14 @@ async def require_own_key(session: Session, signed_text: Text) -> None:
 
 
 async def issue_signed(
-    dispensing_point: DispensingPoint, slip: slips.Slip, signed_text: Text, siblings: tuple[bytes, ...] = ()
+    dispensing_point: DispensingPoint,
+    slip: slips.Slip,
+    signed_text: Text,
+    siblings: tuple[bytes, ...] = (),
+    replaces: SlipStatus | None = None,
 ) -> SlipStatus:
     """Issue a signed prescription, or return its status if it has already been issued. `siblings` holds the public keys
-    of the slips that were drafted from the same document.
+    of the slips that were drafted from the same document, and `replaces` is a prescription that it ends.
     """
     review = replace(
         order_marks.Review.from_limits(signed_text.limits),
@@ -181,7 +185,7 @@ async def issue_signed(
     try:
         return await dispensing_point.issue(
             lambda keep: client.issue_signed(
-                dispensing_point.session, slip, signed_text, review=review, keep=keep
+                dispensing_point.session, slip, signed_text, replaces=replaces, review=review, keep=keep
             ),
             account_of(prescription.patient),
         )

@@ -29,6 +29,8 @@ interface Refill {
   is_early: boolean;
   was_stopped: boolean;
   needs_dosage: boolean;
+  ends_on_change: boolean;
+  has_other_orders: boolean;
 }
 
 class ChartPrescribing extends Part {
@@ -85,10 +87,19 @@ class ChartPrescribing extends Part {
       ${warnings.map((key) => key ? html`<p class="cds-card tone-warning">${t(key)}</p>` : nothing)}`;
   }
 
+  /** Says what becomes of the earlier orders if the dosage is changed. */
+  #changeNotice({ dosageInstruction }: Order, isSigned = false): unknown {
+    const refill = this.#refill;
+    const earlier: Order | undefined = refill?.parameters.parameter[0].resource;
+    if (!refill || JSON.stringify(earlier?.dosageInstruction) === JSON.stringify(dosageInstruction)) return nothing;
+    return html`${refill.ends_on_change && !isSigned ? html`<p>${t("prescribe.endsEarlier")}</p>` : nothing}
+      ${refill.has_other_orders ? html`<p class="cds-card tone-warning">${t("prescribe.cannotEnd")}</p>` : nothing}`;
+  }
+
   #footer(state: OrderState): unknown {
     const { shift, source, patient } = this.page;
     const { order } = state;
-    const signing = order ? html`${reasonField(this.#duplicateReason, (reason) => (this.#duplicateReason = reason))}
+    const signing = order ? html`${this.#changeNotice(order)}${reasonField(this.#duplicateReason, (reason) => (this.#duplicateReason = reason))}
       <label class="check"><input type="checkbox" .checked=${this.#isDeclined} @change=${() => (this.#isDeclined = !this.#isDeclined)}> ${t("prescribe.declined")}</label>
       ${signButton(shift, (wallet) => this.#sign(wallet, order, state))}` : nothing;
     // The order is checked again if the patient shares more, or if another prescription arrives meanwhile.
@@ -172,6 +183,7 @@ class ChartPrescribing extends Part {
     return html`${successCallout(html`${t("prescribe.signed", { medication: titleOf(order) })}
         ${this.values.message && !notes.length ? t("prescribe.answered") : nothing}`)}
       <div lang="en">${bullets(notes)}</div>
+      ${this.#changeNotice(order, true)}
       ${code ? html`<details><summary>${t("prescribe.showSlip")}</summary>${slipView(code, titleOf(order), page.patientName, summaryOf(order))}</details>` : nothing}
       <div class="buttons"><button class="second" @click=${another}>${t("prescribe.next")}</button></div>`;
   }

@@ -85,6 +85,8 @@ export default {
   "prescribe.copiedUndated": "Dies ist eine Kopie einer undatierten Verordnung.",
   "prescribe.early": "Dieses Folgerezept ist früh. Die Person hat möglicherweise noch Vorrat aus dieser Verordnung.",
   "prescribe.wasStopped": "Diese Verordnung wurde beendet. Prüfen Sie den Grund, bevor Sie erneut verordnen.",
+  "prescribe.endsEarlier": "Mit der Signatur endet das frühere Rezept. Keine Apotheke kann dann die alte Dosierung abgeben.",
+  "prescribe.cannotEnd": "Eine frühere Verordnung dieses Medikaments wurde anderswo ausgestellt und kann hier nicht beendet werden. Eine Apotheke kann sie noch beliefern. Bitten Sie die verordnende Stelle um die Stornierung, und informieren Sie die Person.",
   "prescribe.needsDosage": "Diese Verordnung hat keine Dosierung, die sich übernehmen lässt. Geben Sie die Dosierung an.",
   "prescribe.noEarlierOrder": "Aus der Akte ließ sich keine frühere Verordnung von {medication} kopieren. Schreiben Sie ein neues Rezept.",
   "prescribe.sameDosage": "Die Dosierung ist unverändert.",

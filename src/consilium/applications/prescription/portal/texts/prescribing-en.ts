@@ -85,6 +85,8 @@ export default {
   "prescribe.copiedUndated": "This is a copy of an undated order.",
   "prescribe.early": "This refill is early. The patient may still have medication from that order.",
   "prescribe.wasStopped": "That order was stopped. Check why before you prescribe it again.",
+  "prescribe.endsEarlier": "Signing ends the earlier prescription, so that no pharmacy can dispense the old dosage.",
+  "prescribe.cannotEnd": "An earlier order of this medication was written elsewhere, and cannot be ended here. A pharmacy may still dispense it. Ask its prescriber to cancel it, and tell the patient.",
   "prescribe.needsDosage": "That order has no dosage that can be copied. Enter the dosage.",
   "prescribe.noEarlierOrder": "No earlier order of {medication} could be copied from the chart. Write a new prescription.",
   "prescribe.sameDosage": "The dosage is unchanged.",
