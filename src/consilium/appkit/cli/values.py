@@ -25,9 +25,9 @@ class _FastConverter:
 
     def coerce(self, value: Any, param: Any, ctx: Any) -> Any:
         """Convert the value, falling back to Typer if it is not simple or is invalid."""
+        if value is None:  # An omitted repeatable option stays None, which often means "all".
+            return None
         is_many = getattr(param, "multiple", False) or param.nargs == -1
-        if value is None:
-            return () if is_many else None
         value_type, parameter_info = param.type_descriptor.annotation, param.type_descriptor.parameter_info
         if is_many and get_origin(value_type) is list:
             converted_values = [
