@@ -114,6 +114,7 @@ class Server(AuthorizationServer):
         scope: str | None = None,
         expires_in: int | None = None,
         include_refresh_token: bool = True,
+        request: object = None,  # Authlib 1.10 warns if the method does not accept it.
     ) -> dict[str, Any]:
         """Generate a random access token, and a refresh token if online or offline access was granted."""
         granted_scope = client.get_allowed_scope(scope)
