@@ -156,8 +156,8 @@ class Server(AuthorizationServer):
         return request
 
     def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> OAuthResponse:
-        """Wrap Authlib's response in an `OAuthResponse`."""
-        return OAuthResponse(status, body, tuple(headers))
+        """Wrap Authlib's response in an `OAuthResponse`. A redirect keeps the status 302, which Authlib 1.10 changed."""
+        return OAuthResponse(302 if status == 303 else status, body, tuple(headers))
 
     def handle_error_response(self, request: Request | None, error: OAuth2Error) -> OAuthResponse:
         """Return an error response that always has a description."""
