@@ -118,7 +118,7 @@ UPLOAD_BYTES_PER_S: Final = 1_000_000
 On a slower link, a node may be considered unresponsive while it receives a request.
 """
 PUT_BYTES_MAX: Final = 8 * 1024 * 1024
-"""The envelope bytes per request, before base64. A larger envelope is sent alone."""
+"""The envelope bytes per request, before base64. A larger envelope is streamed."""
 PUT_ENVELOPES_MAX: Final = 512
 PARCELS_PER_CALL_MAX: Final = 48
 TRANSACTIONS_PER_CALL: Final = 512
@@ -420,11 +420,33 @@ class RpcClient:
         """Store envelopes durably on the institution's own node and return their digests. Privileged."""
         digests: list[bytes] = []
         for batch in _batch_envelopes(envelopes):
-            response = await self._call(
-                "vault.put", {"envelopes": batch}, values.DigestsResult, privileged=True
-            )
-            digests += [bytes(digest) for digest in response.digests]
+            if len(batch[0]) <= PUT_BYTES_MAX:
+                try:
+                    response = await self._call(
+                        "vault.put", {"envelopes": batch}, values.DigestsResult, privileged=True
+                    )
+                except Refused as refusal:
+                    if refusal.code != "rpc.request_too_large":  # The operator may have lowered the limit.
+                        raise
+                else:
+                    digests += [bytes(digest) for digest in response.digests]
+                    continue
+            digests += [await self._stream_envelope(envelope) for envelope in batch]
         return digests
+
+    async def _stream_envelope(self, envelope: bytes) -> bytes:
+        """Upload an envelope that is too large for a call, and return its digest."""
+        # Most commands need neither module, and the first is slow to import.
+        from consilium.client.crypto.envelope import envelope_digest
+        from consilium.client.rpc.streaming import LARGE_PIECE_BYTES, put_envelope
+
+        async def pieces() -> AsyncGenerator[bytes, None]:
+            for start in range(0, len(envelope), LARGE_PIECE_BYTES):
+                yield envelope[start : start + LARGE_PIECE_BYTES]
+
+        digest = await asyncio.to_thread(envelope_digest, envelope)
+        await put_envelope(self.urls[0], digest, self._token, pieces(), self._tls)
+        return digest
 
     async def get_envelope(self, digest: bytes) -> bytes:
         """Return the envelope with this digest from the node's vault. Privileged."""

@@ -262,7 +262,8 @@ def _parse_error(raw: bytes, address: str, status: int) -> Refused:
     try:
         error_body = msgspec.json.decode(raw, type=_Refusals).error
     except (msgspec.DecodeError, UnicodeDecodeError):
-        return Refused("rpc.remote_error", f"{address}: HTTP {status}")
+        code = "rpc.request_too_large" if status == 413 else "rpc.remote_error"
+        return Refused(code, f"{address}: HTTP {status}")
     if error_body.code not in CATALOGUE:
         return Refused("rpc.remote_error", f"{address}: {printable(error_body.detail)}")
     return Refused(error_body.code, printable(error_body.detail))

@@ -239,6 +239,8 @@ async def post(
     if response.content_type != "application/json":
         if response.status >= 500:
             raise ConnectionLost(url, f"HTTP {response.status}", sent=False)
+        if response.status == 413:  # A reverse proxy has its own limit.
+            raise Refused("rpc.request_too_large", f"{url}: HTTP 413")
         raise Refused("rpc.remote_error", f"{url}: HTTP {response.status}, not JSON")
     return response.body
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -12,9 +13,13 @@ from consilium.database.schema import IDENTITY
 from consilium.database.write_probe import probe_writes
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.charts.cache import OpenCharts
+from consilium.ingest.backlog import backlog_in
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 HEALTH_S: Final = 2.0
+COUNT_EVERY_S: Final = 10.0
+"""The shortest time between two counts of the stuck writes, because anyone may ask for the health."""
 
 
 class GatewayHealth:
@@ -35,11 +40,18 @@ class GatewayHealth:
         self._recorder = recorder
         self._write_probe: asyncio.Task[None] | None = None
         self._write_problem = ""
+        self._stuck_writes = 0
+        self._next_count_s = 0.0
 
     async def report(self) -> dict[str, Any]:
-        """Return the body of `/health`."""
+        """Return the body of `/health`.
+
+        Stuck writes leave the gateway healthy, because neither a restart nor another gateway would record them.
+        """
         charts, recorder = self._charts, self._recorder
-        node_problem, database_problem = await asyncio.gather(self._node_problem(), self._database_problem())
+        node_problem, database_problem, _ = await asyncio.gather(
+            self._node_problem(), self._database_problem(), self._count_stuck_writes()
+        )
         recording_problem = database_problem or (recorder.problem if recorder else "")
         return {
             "healthy": not (node_problem or recording_problem),
@@ -52,6 +64,7 @@ class GatewayHealth:
                 else {}
             ),
             **({"cannot_record": recording_problem} if recording_problem else {}),
+            **({"stuck_writes": self._stuck_writes} if self._stuck_writes else {}),
         }
 
     async def close(self) -> None:
@@ -59,6 +72,14 @@ class GatewayHealth:
         if self._write_probe is not None:
             self._write_probe.cancel()
             await asyncio.gather(self._write_probe, return_exceptions=True)
+
+    async def _count_stuck_writes(self) -> None:
+        if monotonic_s() < self._next_count_s:
+            return
+        self._next_count_s = monotonic_s() + COUNT_EVERY_S
+        with contextlib.suppress(Refused, TimeoutError):  # `_database_problem` reports the outage.
+            async with asyncio.timeout(HEALTH_S):
+                self._stuck_writes = (await self._database.query(backlog_in, self._database.backend)).stuck
 
     async def _node_problem(self) -> str:
         try:

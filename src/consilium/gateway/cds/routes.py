@@ -48,7 +48,7 @@ from consilium.gateway.rest.enforcement import ADMITTED
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.smart.cds_clients import CdsClients
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 PAGE_PATIENTS: Final = 24
 """The number of patients per page of the overdue screening list. Their charts open in three batches, which fit into the
@@ -120,7 +120,7 @@ class DecisionSupport:
         try:
             return await self._answer(request, caller, hook_request, drafts, selected_references)
         except Refused as refusal:
-            if not is_transient_error(refusal):
+            if not is_node_error(refusal):
                 raise
             return _respond(checks.unreadable(refusal.code))
 

@@ -30,7 +30,7 @@ from consilium.gateway.gate.token_limits import (
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 from consilium.runtime.shared_lookups import wait_shared
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 MEMORY_BYTES_MAX: Final = 512 * 1024 * 1024
 PATIENTS_AT_ONCE: Final = 8
@@ -277,7 +277,7 @@ class OpenCharts:
                     )
                     return read_chart
         except Refused as refusal:
-            if not is_transient_error(refusal):
+            if not is_node_error(refusal):
                 raise
             fallback = self._get_cached(key)
             # Fall back to the cached chart, which may lack newer records, unless it has deferred the needed ones.

@@ -40,7 +40,7 @@ from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 PARSED_FACTOR: Final = 10
 """The estimated ratio of a resource's memory use, including its index, to its stored size."""
@@ -372,7 +372,7 @@ class ChartReader:
         except Refused as refusal:
             if refusal.code == "quota.patient_full":
                 return Refused("gateway.too_often", _QUOTA_FULL)
-            if not is_transient_error(refusal):
+            if not is_node_error(refusal):
                 raise
             return Refused("gateway.unreachable", str(refusal))
         return external_read

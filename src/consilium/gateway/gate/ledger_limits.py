@@ -30,7 +30,7 @@ from consilium.gateway.gate.linked_blocks import KnownLinks, is_blocked_through
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 FRESH_MS: Final = 2_000
 RESULTS_MAX: Final = 50_000
@@ -158,7 +158,7 @@ class LedgerLimits:
             async with asyncio.timeout(CERTIFIED_WAIT_S):
                 return set(compress(record_ids, await judge_all(self._rpc.states, rules)))
         except (Refused, TimeoutError) as error:
-            if isinstance(error, Refused) and not is_transient_error(error):
+            if isinstance(error, Refused) and not is_node_error(error):
                 raise
             return set()
 
@@ -245,7 +245,7 @@ class LedgerLimits:
                         await wait_until_visible(self._rpc, timeout_s=CERTIFIED_WAIT_S)
                 limits.update(zip(outdated_subjects, await look_up(outdated_subjects), strict=True))
         except (Refused, TimeoutError) as error:
-            if isinstance(error, Refused) and not is_transient_error(error):
+            if isinstance(error, Refused) and not is_node_error(error):
                 raise
             now_ms = self._institution.clock_ms  # Otherwise every request would wait for the node again.
             if _REQUESTER in outdated_subjects:

@@ -31,7 +31,7 @@ from consilium.ingest.matching.patient_index import indexed_records
 from consilium.ingest.matching.search_terms import Term, identifier_term
 from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 CANDIDATES_MAX: Final = 100
 """A search reads the Patient resources of at most this many patients."""
@@ -160,7 +160,7 @@ class PatientDirectory:
         try:
             charts = await asyncio.gather(*map(read, patients))
         except Refused as refusal:
-            if not is_transient_error(refusal):
+            if not is_node_error(refusal):
                 raise
             raise Refused("gateway.unreachable", str(refusal)) from None
         incomplete_patients = {chart.patient for chart in charts if chart.is_incomplete}

@@ -27,7 +27,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 PASSCODE: Final = "SMART app"
 """The passcode of every application's link. It is not secret: the portal uses it to distinguish applications from
@@ -97,7 +97,7 @@ async def approved_guest(institution_session: Session, request_id: str, approval
     try:
         opened_link = await open_link(institution_session, approval.link, PASSCODE)
     except Refused as refusal:
-        if is_transient_error(refusal):
+        if is_node_error(refusal):
             raise
         raise Refused("gateway.bad_request", f"the link cannot be opened: {refusal.code}") from None
     wallet, patient = opened_link.wallet, opened_link.shared.patient
@@ -138,7 +138,7 @@ async def guest_session(institution_session: Session, store: Store, grant: Grant
         check_ended = partial(_has_ended, wallet, grant.patient or b"", institution_session.clock_ms)
         has_ended = await CertifiedState(institution_session.rpc).judge(check_ended)
     except Refused as refusal:
-        if not is_transient_error(refusal):
+        if not is_node_error(refusal):
             raise
         has_ended = None
     if has_ended is None:

@@ -14,7 +14,7 @@ import structlog
 
 from consilium.ledger.catalogue import CatalogueEntry
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 CODES: Final = "urn:consilium:error"
 """The code system for Consilium error codes."""
@@ -112,7 +112,7 @@ def kind_of(refusal: Refused) -> ErrorStatus:
     if isinstance(refusal, HttpError):
         return refusal.kind
     return STATUSES_BY_CODE.get(
-        refusal.code, UNAVAILABLE if is_outage(refusal) or is_transient_error(refusal) else INVALID
+        refusal.code, UNAVAILABLE if is_outage(refusal) or is_node_error(refusal) else INVALID
     )
 
 

@@ -28,7 +28,7 @@ from consilium.gateway.gate.role_limits import is_staff
 from consilium.gateway.staff.draft_store import DraftStore, Limits
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 REASON_CHARS_MIN: Final = 3
 LIMITS: Final = Limits(life_s=12 * 3_600, bytes_max=4 * REASON_CHARS_MAX, own_max=2_000, items_max=1_000_000)
@@ -98,7 +98,7 @@ class AccessReasons:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 until_ms = await CertifiedState(self._institution.rpc).judge(rule)
         except (Refused, TimeoutError) as error:
-            if isinstance(error, Refused) and not is_transient_error(error):
+            if isinstance(error, Refused) and not is_node_error(error):
                 raise
         self._relationships[key] = _Relationship(until_ms, self._institution.clock_ms)
         self._relationships.move_to_end(key)

@@ -20,7 +20,7 @@ from consilium.ingest.queue.patients import document, minimal_patient
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.sender_addresses import sender_base
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 _CLASSIFIED: Final = "classified filed entries"
 
@@ -52,7 +52,7 @@ class FiledEntryPolicy:
             try:
                 classified = await self._classify(chart, versions)
             except Refused as refusal:
-                if denied or not requester.access.is_unlimited or not is_transient_error(refusal):
+                if denied or not requester.access.is_unlimited or not is_node_error(refusal):
                     raise
                 return list(
                     versions

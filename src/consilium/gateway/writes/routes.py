@@ -44,7 +44,7 @@ from consilium.gateway.writes.requests import (
 from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 from consilium.runtime.waves import Waves
 
 _TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(EXCLUDED_TYPES))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
@@ -204,7 +204,7 @@ async def _durability(requester: FhirRequester, record_id: bytes) -> list[dict[s
     try:
         (durability,) = await durability_of(requester.session.rpc, [record_id])
     except Refused as refusal:
-        if not is_transient_error(refusal):
+        if not is_node_error(refusal):
             raise
         return [{"name": "durable", "valueBoolean": False}]
     counts = {"holders": durability.holders, "holders-needed": durability.needed} if durability.needed else {}

@@ -85,16 +85,21 @@ _TRANSIENT_CODES: Final = frozenset(
         "store.io_error",
         "receiving.full",
         "receiving.taken_over",
-        *database_errors.CODES,
+        *database_errors.CODES - {"database.erased"},
     }
 )
-"""Transient errors, which are retried."""
+"""The other errors after which a write waits. A damaged database could not store a review item either."""
 _LOGGED_OUT: Final = frozenset({"identity.key_not_authorised", "identity.session_over", "identity.suspended"})
 """Errors that mean that the recording practitioner's session has ended."""
 _log: Final = structlog.get_logger("gateway")
 
 
 StoredSessions = Callable[[bytes], Session | None]
+
+
+def must_wait(refusal: Refused) -> bool:
+    """Return whether a write stays in the queue after an error. Otherwise it moves to the review queue."""
+    return is_transient_error(refusal) or refusal.code in _TRANSIENT_CODES
 
 
 class Recorders:
@@ -532,7 +537,7 @@ class IngestionPipeline:
             await self._queue_recorder.record(identity, group_id, parts, progress, is_retry=is_retry)
             await self._settle(identity, part_numbers, parts, progress)
         except Refused as refusal:
-            if is_transient_error(refusal) or refusal.code in _TRANSIENT_CODES:
+            if must_wait(refusal):
                 raise
             if refusal.code in _LOGGED_OUT:
                 were_cached = [self.recorders.forget(part.recorder) for part in parts]

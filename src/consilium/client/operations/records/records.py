@@ -50,7 +50,7 @@ from consilium.ledger.transaction import (
 )
 from consilium.runtime.batching import SharedThread
 from consilium.runtime.prefetch import in_threads
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error
 
 ENVELOPES_PER_CALL_MAX: Final = 128
 ENVELOPE_CALL_BYTES: Final = 4 * 1024 * 1024
@@ -348,7 +348,7 @@ async def _deliver_shares(
 
     async with _deliveries.setdefault(id(session.rpc), asyncio.Semaphore(DELIVERIES_AT_ONCE)):
         custodians = {custodian_id: custodian_clients[custodian_id] for custodian_id in shares_by_custodian}
-        return await send_to_all(custodians, deliver_to, is_enough, can_spare=is_transient_error)
+        return await send_to_all(custodians, deliver_to, is_enough, can_spare=is_node_error)
 
 
 async def deliver_begun(

@@ -1,0 +1,91 @@
+"""After which errors an accepted write waits, and after which it moves to the review queue."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.database import errors as database_errors
+from consilium.gateway.mllp.delivery import is_retryable
+from consilium.gateway.rest.outcomes import kind_of
+from consilium.ingest.queue.api import Change, QueuedBatchStatus
+from consilium.ingest.queue.pipeline import background_recording, must_wait
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import AREAS, CODES, is_transient_error
+from tests.unit.ingest.queue.pipeline_fixtures import (
+    ADA,
+    database_setting as database_setting,
+    delivery,
+    opened as opened,
+    pulse,
+)
+
+
+def codes(**names_by_area):
+    return {f"{area}.{name}" for area, names in names_by_area.items() for name in names.split()}
+
+
+WAITING = codes(
+    custodian="disabled fork incomplete no_conditions no_decision no_share not_ours stale too_few_nodes untold",
+    identity="key_expired",
+    keys="no_online_key",
+    mempool="author_full full",
+    quota="member_full patient_full",
+    recovery="unconfirmed",
+    rpc="behind busy client_outdated forbidden_host internal remote_error shutting_down slow_subscriber timeout "
+    "too_many_subscriptions unauthorised unknown_method unreachable unsupported_media websocket_needed",
+    vault="behind damaged no_client no_room unavailable",
+)
+FINAL = codes(
+    custodian="bad_signature nothing_allowed release_too_large unlisted",
+    rpc="answer_too_large invalid_params invalid_request parse_error request_too_large",
+    vault="deleted oversized unknown",
+)
+
+
+def test_every_error_of_a_node_has_a_decision():
+    assert {code for code in CATALOGUE if code.partition(".")[0] in AREAS} | CODES == WAITING | FINAL
+
+
+@pytest.mark.parametrize("code", sorted(WAITING | FINAL))
+def test_the_queue_and_the_listener_agree_on_each_error_of_a_node(code):
+    refusal = Refused(code)
+    assert {is_transient_error(refusal), must_wait(refusal), is_retryable(refusal)} == {code in WAITING}
+    assert kind_of(refusal) == kind_of(Refused("rpc.unreachable")), "the HTTP client is not at fault"
+
+
+def test_the_queue_also_waits_for_its_database_and_after_a_conflict():
+    other_codes = codes(
+        corrections="outdated",
+        receiving="full taken_over",
+        records="epoch_ended",
+        store="full io_error",
+        transaction="expired",
+    )
+    waiting_codes = {code for code in CATALOGUE if must_wait(Refused(code))}
+    assert waiting_codes == WAITING | other_codes | database_errors.CODES - {"database.erased"}
+
+
+async def test_a_write_that_can_never_succeed_goes_to_review_and_blocks_nothing(opened, monkeypatch):
+    async with opened(records=False) as hospital:
+        rpc = hospital.care.north.rpc
+        put_envelopes = rpc.put_envelopes
+
+        async def put_small_envelopes(envelopes):
+            if max(map(len, envelopes)) > 100_000:
+                raise Refused("rpc.request_too_large")
+            return await put_envelopes(envelopes)
+
+        monkeypatch.setattr(rpc, "put_envelopes", put_small_envelopes)
+        large = Change("Observation/7", pulse(61, note=[{"text": "x" * 200_000}]))
+        changes = (ADA, large, Change("Observation/8", pulse(62, "8")))
+        batches = [await hospital.road.take(delivery(change)) for change in changes]
+        async with background_recording(hospital.road):
+            assert [(await hospital.settled(batch)).status for batch in batches] == [
+                QueuedBatchStatus.ANCHORED,
+                QueuedBatchStatus.REFUSED,
+                QueuedBatchStatus.ANCHORED,
+            ]
+        (review_item,) = ReviewQueue(hospital.database).page()
+        assert review_item.description.code == "rpc.request_too_large"
