@@ -31,11 +31,12 @@ from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.validation.authorities import former_authority
 from consilium.ingest.validation.demographics import (
+    DIFFERENCES_MAX,
     SALT_BYTES,
     Traits,
     agree,
     differences,
-    is_another_name,
+    is_another_person,
     joined,
     read_traits,
 )
@@ -45,9 +46,6 @@ from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ingest.validation.statements import statement_of
 from consilium.ledger.errors import Refused
 
-DIFFERENCES_MAX: Final = 1
-"""The number of demographic fields that may differ between messages with one medical record number, as in an import.
-"""
 _AGAIN: Final = "again"
 _SHARED_LISTS: Final = ("allergies", "diagnoses")
 """The lists for which release ef180154 stored the entries of all sending applications together. `_continued_lists`
@@ -130,11 +128,15 @@ class MessageConverter:
             message.kind == "ADT" and message.event not in EVENTS,
             joined(stored_traits, message_traits),
         )
-        is_doubtful = len(differences(stored_traits, message_traits)) > DIFFERENCES_MAX
+        # The pipeline compares the first name under this number with the account's, which may come from elsewhere.
+        is_doubtful = len(differences(stored_traits, message_traits)) > DIFFERENCES_MAX or (
+            bool(message_traits.names) and not stored_traits.names
+        )
         effects = MessageEffects(
             change, is_authoritative or is_doubtful, None if merged_traits == stored_traits else merged_traits
         )
-        if is_another_name(stored_traits, message_traits, by_given_name=not is_authoritative):
+        message_names = Traits(message_traits.salt, names=message_traits.names)
+        if is_another_person(stored_traits, message_names, may_rename=is_authoritative):
             reason = "Patient.name differs from the name in earlier messages with this record number"
             effects.conflict = Refused("bundle.person_differs", reason)
         return effects

@@ -52,7 +52,7 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.partial_updates import DEATH
 from consilium.ingest.validation.periods import data_period
 from consilium.ingest.validation.sender_addresses import base_in
-from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion
 from consilium.ledger.errors import Refused
 
 LASTING_ID_CHARS: Final = 20
@@ -318,6 +318,8 @@ class RecordDeduplicator:
                 position, arrival, replacements_by_group[arrival.new.group]
             ):
                 self._skip(arrival, None, is_older=True)
+            elif (registered_patient := self._patient_renamed_by(arrival)) is not None:
+                self._skip(arrival, registered_patient, is_older=True)
             elif arrival.new.kind == "DiagnosticReport" and arrival.new.group:
                 reports.append(position)
             else:
@@ -481,6 +483,28 @@ class RecordDeduplicator:
         if pair is not None and pair[1] is not versions[-1] and fingerprint.source == pair[1].source:
             return self._skip(arrival, last_record(versions), is_older=True)
         return self._compare(arrival, versions, is_paired=pair is not None)
+
+    def _patient_renamed_by(self, arrival: _Incoming) -> RecordFingerprint | None:
+        """Return the chart's Patient if a message other than ADT, such as a result, gives the patient another name.
+
+        A chart shows its newest Patient, so that message's must not be recorded. Its original is, and so is a death.
+        """
+        new = arrival.new
+        if new.kind != "Patient" or arrival.version.sent_ms != BEFORE_ANY_ADT_MS:
+            return None
+        resource = arrival.resource
+        if resource.get("deceasedBoolean") is True or "deceasedDateTime" in resource:
+            return None
+        for versions in filter(None, reversed(self._index.resources)):
+            newest = versions[-1]
+            if newest.kind != "Patient" or _is_retracted(newest):
+                continue
+            if newest.key == new.key and (newest.essence == new.essence or not supersedes(new, versions)):
+                continue
+            stored_name = _leading_name(self._resource(newest) or {})
+            if any(stored_name) and stored_name != _leading_name(resource):
+                return last_record(versions)
+        return None
 
     def _is_replaced(self, fingerprint: RecordFingerprint) -> bool:
         """Return whether a later message has replaced the whole report or list of an incoming resource."""
@@ -1185,6 +1209,12 @@ def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerpr
         sent_ms=repeated_version.sent_ms,
         sequence=repeated_version.sequence,
     )
+
+
+def _leading_name(patient: Mapping[str, Any]) -> list[Any]:
+    """Return the parts of the name that a Patient lists first."""
+    name: Mapping[str, Any] = next(iter(patient.get("name") or ()), {})
+    return [name.get(part) for part in ("family", "given", "text")]
 
 
 def _is_retracted(fingerprint: RecordFingerprint) -> bool:

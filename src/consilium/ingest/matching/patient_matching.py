@@ -2,8 +2,8 @@
 
 A false match exposes one patient's chart to another, and a missed match splits a chart. Matching therefore requires
 a unique medical record number (`ingest/validation/patient_identifiers.py`), checked against birth date, sex and
-name. One difference gives a warning, because names change. Two, or an entirely different name, require the operator's
-confirmation. Demographics alone never match.
+name. One difference gives a warning, because names change. Two, or another given name such as a twin's, require the
+operator's confirmation (`is_another_person`). Demographics alone never match.
 
 Files are also compared with earlier files of the run, so all are matched before any is imported. Messages name the
 differing elements, never their values.
@@ -15,17 +15,20 @@ import json
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final, Literal, Protocol
 
 from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.demographics import (
+    DIFFERENCES_MAX,
     SALT_BYTES,
     Traits,
     agree,
     differences,
-    is_another_name,
+    is_another_person,
     joined,
+    names_a_newborn,
     read_traits,
     something_agrees,
 )
@@ -36,12 +39,11 @@ from consilium.ingest.validation.patient_identifiers import (
     document_key,
     says_who,
 )
+from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 REASON_CHARS_MAX: Final = 1_000
-DIFFERENCES_MAX: Final = 1
-"""The number of demographic fields that may differ without confirmation."""
 NUMBER: Final = "Patient.identifier"
 NO_NUMBER: Final = "it has no unique medical record number, so its patient is treated as new"
 
@@ -241,11 +243,12 @@ class PatientMatcher:
                 is_specified=True,
             )
         differing_fields = differences(patient.traits, file_traits)
-        is_conflict = self._choice.basis == "reference" and is_another_name(patient.traits, file_traits)
+        has_same_number = not {number.key for number in patient.numbers}.isdisjoint(incoming.identifiers.keys)
+        is_conflict = (has_same_number or self._choice.basis == "reference") and is_another_person(
+            patient.traits, file_traits, may_rename=self._may_rename(incoming, patient.traits)
+        )
         needs_confirmation = len(differing_fields) > DIFFERENCES_MAX or is_conflict
-        if differing_fields and not {number.key for number in patient.numbers} & set(
-            incoming.identifiers.keys
-        ):
+        if differing_fields and not has_same_number:
             # No record number matches, so at least the name or birth date must agree.
             needs_confirmation = needs_confirmation or not something_agrees(patient.traits, file_traits)
         if _has_other_number(patient, incoming.identifiers):
@@ -312,10 +315,19 @@ class PatientMatcher:
             return self._accept(incoming, patient, (), needs_confirmation=False)
         file_traits = incoming.hash_traits(patient.traits)
         differing_fields = differences(patient.traits, file_traits)
-        needs_confirmation = len(differing_fields) > DIFFERENCES_MAX or is_another_name(
-            patient.traits, file_traits
+        needs_confirmation = is_another_person(
+            patient.traits, file_traits, may_rename=self._may_rename(incoming, patient.traits)
         )
         return self._accept(incoming, patient, differing_fields, needs_confirmation=needs_confirmation)
+
+    def _may_rename(self, incoming: _Candidate, stored_traits: Traits) -> bool:
+        """Return whether a Patient comes from an ADT message, updates its source's own Patient, or names a newborn."""
+        version = incoming.file.bundle.patient.version
+        if version is not None and version.key:
+            return version.sent_ms != BEFORE_ANY_ADT_MS
+        return self._choice.basis == "reference" or names_a_newborn(
+            stored_traits, incoming.hash_traits(stored_traits)
+        )
 
     def _match_legacy_key(self, incoming: _Candidate) -> MatchedPatient:
         """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.
@@ -396,7 +408,7 @@ class PatientMatcher:
                 "check that it is the same person, and "
                 'confirm with --confirm-person "HOW YOU KNOW"'
             )
-            return MatchedPatient(patient, (note,))
+            return MatchedPatient(self._with_new_name(incoming, patient), (note,))
         file_traits = incoming.hash_traits(patient.traits)
         updated_patient = patient._replace(
             numbers=tuple(dict.fromkeys((*patient.numbers, *incoming.identifiers.all))),
@@ -407,6 +419,16 @@ class PatientMatcher:
             (),
             incoming.build_confirmation(differing_fields, reason) if differing_fields else None,
         )
+
+    def _with_new_name(self, incoming: _Candidate, patient: KnownPerson) -> KnownPerson:
+        """Add the given name that a registration has corrected, or the patient's next result would be held."""
+        if patient.traits is None or not self._may_rename(incoming, patient.traits):
+            return patient
+        new_names = Traits(patient.traits.salt, names=incoming.hash_traits(patient.traits).names)
+        would_be_held = partial(is_another_person, patient.traits, new_names)
+        if would_be_held(may_rename=False) and not would_be_held(may_rename=True):
+            return patient._replace(traits=joined(patient.traits, new_names))
+        return patient
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ from consilium.ingest.queue.contents import Person, QueueHasher, decode_person
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
 
 VERIFIED_ACCOUNTS_MAX: Final = 100_000
@@ -43,10 +44,15 @@ class _Document:
     sha256: bytes
 
 
-def document(person: Person, entries: Sequence[Entry] = (), digest: bytes | None = None) -> _Document:
+def document(
+    person: Person,
+    entries: Sequence[Entry] = (),
+    digest: bytes | None = None,
+    version: SourceVersion | None = None,
+) -> _Document:
     """Wrap a patient's records as a file for the importer. `digest` defaults to the hash of the Patient resource."""
     digest = digest or hashlib.sha256(person.raw).digest()
-    patient_entry = Entry(-1, person.full_url, "Patient", None, (0, 0), person.raw)
+    patient_entry = Entry(-1, person.full_url, "Patient", None, (0, 0), person.raw, version=version)
     key = patient_key(json.loads(person.raw), person.full_url, digest)
     return _Document(
         Bundle(tuple(entries), -1, key, sum(len(entry.raw) for entry in entries), patient_entry), digest
@@ -150,11 +156,12 @@ class PatientResolver:
         earlier_match: ResolvedPatient | None,
         reference_hashes: Sequence[bytes],
         choice: OperatorChoice | None = None,
+        version: SourceVersion | None = None,
     ) -> ResolvedPatient:
         """Match a Patient resource to an account, creating one if needed.
 
         `earlier_match` is its earlier match, if any, and `reference_hashes` are the keyed hashes of the source's
-        references to it. A person's `choice` overrides the earlier match.
+        references to it. A person's `choice` overrides the earlier match. `version` is the sender's version of it.
 
         Raises:
             Refused: `erasure.erased`, or as `PatientMatcher.owner` and `Accounts.admit`.
@@ -165,24 +172,24 @@ class PatientResolver:
         if earlier_match is not None and choice.patient is None and not choice.new:
             choice = OperatorChoice(earlier_match.identity, reason=choice.reason, basis="reference")
         return ResolvedPatient(
-            await asyncio.to_thread(self._match_in_transaction, person, choice, reference_hashes), person
+            await asyncio.to_thread(
+                self._match_in_transaction, document(person, version=version), choice, reference_hashes
+            ),
+            person,
         )
 
     def _match_in_transaction(
-        self, person: Person, choice: OperatorChoice, reference_hashes: Sequence[bytes]
+        self, patient_document: _Document, choice: OperatorChoice, reference_hashes: Sequence[bytes]
     ) -> bytes:
         # One transaction matches and enrols, so that concurrent processes give a patient only one account.
         with self._inbox.database.write():
-            return self._match_or_enrol(person, choice, reference_hashes)
+            return self._match_or_enrol(patient_document, choice, reference_hashes)
 
     def _match_or_enrol(
-        self, person: Person, choice: OperatorChoice, reference_hashes: Sequence[bytes]
+        self, patient_document: _Document, choice: OperatorChoice, reference_hashes: Sequence[bytes]
     ) -> bytes:
         wallets = self._accounts if choice.patient is None else _FixedAccountLookup(choice.patient)
-        matcher, patient_document = (
-            PatientMatcher(wallets, self._journal, self._systems, choice),
-            document(person),
-        )
+        matcher = PatientMatcher(wallets, self._journal, self._systems, choice)
         owner = matcher.owner(patient_document)
         number_hashes = map(self._hasher.hash_patient_key, owner.patient.keys)
         if self._inbox.is_erased(owner.patient.identity, [*number_hashes, *reference_hashes]):

@@ -176,6 +176,7 @@ class BatchSplitter:
             earlier_match,
             reference_hashes,
             batch.choice,
+            batch.changes[assembly.changes[batch_positions[-1]]].version,
         )
 
     def _add_from_spool(

@@ -26,6 +26,8 @@ MARK_BYTES: Final = 8
 NAMES_MAX: Final = 16
 """The maximum number of names compared per patient."""
 WORDS_MAX: Final = 12
+DIFFERENCES_MAX: Final = 1
+"""The number of demographic fields that may differ under one record number, to allow for name changes and typos."""
 
 _NO_BIRTH_YEAR: Final = 1900
 """Birth years up to this one are placeholders for an unknown date."""
@@ -63,6 +65,7 @@ _TITLES: Final = frozenset(
         *("mlle", "sr", "sra", "srta", "sig", "dott", "dhr", "mevr"),
     }
 )
+_NEWBORN_WORDS: Final = ("baby", "babyboy", "babygirl", "boy", "girl", "infant", "newborn")
 _NO_NAMES: Final = frozenset(
     {
         *("unknown", "unk", "unbekannt", "inconnu", "inconnue", "desconocido", "desconocida", "sconosciuto"),
@@ -122,18 +125,37 @@ def differences(stored_traits: Traits, incoming_traits: Traits) -> tuple[str, ..
     return tuple(differing_elements)
 
 
-def is_another_name(stored_traits: Traits, incoming_traits: Traits, *, by_given_name: bool = False) -> bool:
-    """Return whether the names share no word, which suggests another person rather than a changed name.
+def is_another_person(stored_traits: Traits, incoming_traits: Traits, *, may_rename: bool) -> bool:
+    """Return whether demographics under a known record number may be someone else's, so that a person must decide.
 
-    With `by_given_name`, only the first given name counts, so that twins differ too.
+    Twins differ only in their given names. Those may therefore change only if the source `may_rename` the patient, as
+    an ADT message and an update of the source's own Patient do. Even then, one word of the name must stay.
     """
-    if NAME not in differences(stored_traits, incoming_traits):
+    differing_elements = differences(stored_traits, incoming_traits)
+    if len(differing_elements) > DIFFERENCES_MAX:
+        return True
+    if NAME not in differing_elements:
         return False
     stored_words = {word.whole for name in stored_traits.names for word in name.words if not word.single}
-    incoming_words = (
-        word for name in incoming_traits.names for word in (name.words[:1] if by_given_name else name.words)
+    if may_rename:
+        return all(word.whole not in stored_words for name in incoming_traits.names for word in name.words)
+    # Only a new family name is accepted. Under a known one, the difference is in the given names, as in "Baby B".
+    return all(
+        name.words[0].whole not in stored_words or name.words[-1].whole in stored_words
+        for name in incoming_traits.names
     )
-    return all(word.whole not in stored_words for word in incoming_words)
+
+
+def names_a_newborn(stored_traits: Traits, incoming_traits: Traits) -> bool:
+    """Return whether a patient who has only had a placeholder such as "Baby Girl" now gets a real name."""
+    placeholders = {_salted_hash(stored_traits.salt, "word", word) for word in _NEWBORN_WORDS}
+
+    def is_placeholder(name: Name) -> bool:
+        return any(word.whole in placeholders for word in name.words)
+
+    return all(map(is_placeholder, stored_traits.names)) and not any(
+        map(is_placeholder, incoming_traits.names)
+    )
 
 
 def agree(stored_traits: Traits, incoming_traits: Traits) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from consilium.ingest.validation.statements import Statement
 
@@ -13,6 +13,10 @@ class StatusChange(NamedTuple):
     group: str
     status: str
     number: str
+
+
+BEFORE_ANY_ADT_MS: Final = 1
+"""The `sent_ms` of demographics outside ADT messages. Any ADT message overrides them, however old it is."""
 
 
 class SourceVersion(NamedTuple):

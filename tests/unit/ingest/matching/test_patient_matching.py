@@ -374,7 +374,7 @@ def test_sample_patients_are_matched_only_to_their_own_accounts(hospital: Hospit
                 continue
             for note in range(2):
                 raw = json.dumps(patient).encode() + b" " * note
-                part = SimpleNamespace(raw=raw, full_url=entry.get("fullUrl"))
+                part = SimpleNamespace(raw=raw, full_url=entry.get("fullUrl"), version=None)
                 file: Any = SimpleNamespace(
                     bundle=SimpleNamespace(patient=part), sha256=hashlib.sha256(raw).digest()
                 )

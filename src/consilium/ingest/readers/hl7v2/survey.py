@@ -23,22 +23,19 @@ from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.demographics import (
     SALT_BYTES,
     Traits,
-    differences,
-    is_another_name,
+    is_another_person,
     joined,
     read_traits,
 )
 from consilium.ingest.validation.partial_updates import DEATH, completed, has_element, kept_elements
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
-from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion
 from consilium.ledger.errors import Refused
 
 MESSAGES_MAX: Final = 1_000_000
 """The limit per file, because a summary of each message stays in memory."""
 PATIENTS_MAX: Final = 100_000
 
-DIFFERENCES_MAX: Final = 1
-"""The number of demographic fields that may differ under one record number, to allow for name changes and typos."""
 _SALT: Final = bytes(SALT_BYTES)
 """A fixed salt is safe, because these hashes never leave memory."""
 _SURVEYED: Final = frozenset({"MSH", "EVN", "PID", "ARV", "PV1", "MRG", "AL1", "DG1"})
@@ -134,9 +131,11 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
     patient = message.patient(numbers)
     message_traits = read_traits(patient, _SALT)
     earlier_traits = survey.traits.setdefault(patient_key, message_traits)
-    if len(differences(earlier_traits, message_traits)) > DIFFERENCES_MAX or is_another_name(
-        earlier_traits, message_traits
-    ):
+    # An ADT message may correct an earlier one, but must not hide that an earlier result names someone else.
+    is_registered = (
+        patient_key in survey.versions and survey.versions[patient_key].sent_ms != BEFORE_ANY_ADT_MS
+    )
+    if is_another_person(earlier_traits, message_traits, may_rename=is_admission and is_registered):
         survey.ambiguous_keys.add(patient_key)
     survey.traits[patient_key] = joined(earlier_traits, message_traits)
     new_version = patient_version(message, patient_key)

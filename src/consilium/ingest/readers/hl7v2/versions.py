@@ -5,16 +5,12 @@ records.
 from __future__ import annotations
 
 import json
-from typing import Final
 
 from consilium.ingest.readers.hl7v2 import identity, retractions, status_changes, updates
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import is_about_merge
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
-from consilium.ingest.validation.source_versions import SourceVersion, StatusChange
-
-_BEFORE_ANY_ADT_MS: Final = 1
-"""The timestamp for demographics outside ADT messages. Any ADT message overrides them, however old it is."""
+from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion, StatusChange
 
 
 def resource_version(message: ParsedMessage, resource_type: str, key: ResourceKey) -> SourceVersion:
@@ -67,7 +63,7 @@ def patient_version(message: ParsedMessage, record_number: tuple[str, str]) -> S
     """Return the version of the Patient with this record number, as the message describes them."""
     # A merge message has little more than identifiers.
     is_authoritative = message.kind == "ADT" and not is_about_merge(message)
-    sent_ms = (message.issued_ms or 0) if is_authoritative else _BEFORE_ANY_ADT_MS
+    sent_ms = (message.issued_ms or 0) if is_authoritative else BEFORE_ANY_ADT_MS
     cleared = updates.cleared_elements("Patient", message.all("PID")[:1]) if is_authoritative else ()
     return SourceVersion(_name("Patient", record_number), "", sent_ms, message.sent_ms or 0, cleared=cleared)
 
