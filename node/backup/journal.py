@@ -440,7 +440,7 @@ def replay(
         _repeat_erasures(reader, database, usable_changes, versions, schemas)
         if reader.is_unfinished:
             continue
-        with database.write() as transaction:
+        with database.write() as transaction, transaction.admitting_erased():
             conflicting_changes = _apply(transaction, tables, [*conflicting_changes, *usable_changes])
         applied_count += len(usable_changes)
     reader.gaps += [f"a change conflicts with another row of {name}" for name, _, _ in conflicting_changes]

@@ -240,7 +240,7 @@ class Restore:
         self._is_current = not gaps and self._lost_rows_by_table.keys().isdisjoint(journaled_tables(schemas))
         end_ms = max(self._manifest.time_ms, reader.time_ms if self._is_current else 0)
         unconfirmed_periods.save(config.data_dir, unconfirmed_periods.UnconfirmedPeriod(end_ms, wall_ms()))
-        with database.write() as transaction:
+        with database.write() as transaction, transaction.admitting_erased():
             for hook in (hook for schema in schemas for hook in schema.restore_hooks):
                 self._notes += hook(transaction, not gaps)
             # Without this row, no process opens the database, so a killed restore cannot look finished.

@@ -101,11 +101,11 @@ class RenewalStore:
             cursor = row.patient
 
     def add(self, renewal: PendingRenewal) -> bool:
-        """Store a renewal. Return False if its patient already has one, which must finish first."""
+        """Store a renewal. Return False if its patient already has one, which must finish first, or is erased."""
         patient_ref = self._database.patient_ref(renewal.patient)
         with self._database.write() as transaction:
             row = {"patient": patient_ref, "renewal": transaction.pack(patient_ref, renewal)}
-            return transaction.insert_new(PENDING, row) == 1
+            return transaction.admits(PENDING, patient_ref) and transaction.insert_new(PENDING, row) == 1
 
     def remove(self, patient: bytes) -> None:
         """Delete a patient's renewal."""

@@ -76,7 +76,7 @@ def add(
     Raises ValueError if a resource has no `id` or names no patient.
     """
     from consilium.appkit.fhir_validation import fhir_problems
-    from consilium.database import chart_entries, staff_reads
+    from consilium.database import chart_entries
 
     references = []
     for resource in map(_without_codes, resources):
@@ -85,7 +85,7 @@ def add(
         name = chart_entries.Name(application, patient_of(resource), resource["resourceType"], resource["id"])
         is_skipped = only_known and chart_entries.find(transaction, name) is None
         chart_id = None
-        if not is_skipped and not staff_reads.erased_among(transaction, [name.patient]):
+        if not is_skipped and transaction.without_erased(chart_entries.RESOURCES, [name.patient]):
             content = _encode(resource)
             problem = "; ".join(fhir_problems(parse_validated(content)))
             chart_id = chart_entries.add(transaction, name, content, problem)

@@ -12,7 +12,6 @@ from typing import Any, Final
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database import staff_reads
 from consilium.database.connection import Database
 from consilium.database.schema import StoreSchema, patient_column
 from consilium.database.transaction import DatabaseTransaction
@@ -68,7 +67,7 @@ def find(database: Database, patient: bytes) -> FollowUp:
 def change(database: Database, patient: bytes, now_ms: int, **changes: Any) -> None:
     """Change a follow-up on behalf of staff, and make its check due."""
     with database.write() as transaction:
-        if staff_reads.erased_among(transaction, [patient]):
+        if not transaction.admits(PATIENTS, database.patient_ref(patient)):
             return
         follow_up = msgspec.structs.replace(find(database, patient), changed_ms=now_ms, **changes)
         _save(transaction, follow_up, now_ms)

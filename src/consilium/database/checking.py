@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, NamedTuple
 import sqlalchemy as sa
 
 from consilium.config.loader import Config
-from consilium.database import keys, versions
+from consilium.database import erased_patients, keys, versions
 from consilium.database.backends import Backend, SqliteBackend
 from consilium.database.connection import Database
 from consilium.database.layout import ID_FILE
@@ -90,10 +90,9 @@ def check(database: Database, schemas: Sequence[StoreSchema]) -> CheckResult:
     for schema in schemas:
         database.prepare(schema)
     row_counts: Counter[str] = Counter({schema.name: 0 for schema in schemas})
+    known_stores = {*row_counts, erased_patients.SCHEMA.name}  # Opening a database creates that store.
     with database.read() as transaction:
-        for store_name in sorted(
-            set(transaction.execute(sa.select(STORES.c.name)).scalars()) - set(row_counts)
-        ):
+        for store_name in sorted(set(transaction.execute(sa.select(STORES.c.name)).scalars()) - known_stores):
             faults.append(f"the store {store_name} belongs to an application that is not installed")
         for schema in schemas:
             for table in schema.tables:

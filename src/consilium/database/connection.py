@@ -16,8 +16,9 @@ import sqlalchemy as sa
 
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
-from consilium.database import direct, legacy, retained_rows, versions
+from consilium.database import direct, erased_patients, legacy, retained_rows, versions
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
+from consilium.database.erased_patients import ACCOUNT_BYTES
 from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.store_keys import store_of
@@ -28,7 +29,6 @@ from consilium.runtime.batching import Batcher
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import Bulkhead
 
-ACCOUNT_BYTES: Final = 16
 CALL_TIMEOUT_S: Final = 30.0
 GROUPED_CALLS_MAX: Final = 128
 """The number of grouped calls in one transaction, which bounds how long other writers wait."""
@@ -285,18 +285,20 @@ class Database:
 
         Pass all stores (`appkit.plugins.schemas`), because any remaining row of the patient becomes unreadable.
         The applications' stores in `retained` keep their rows and their store keys. If the backups have those rows only
-        under the patient's own key, the next backup destroys that key (`database.retained_rows`).
+        under the patient's own key, the next backup destroys that key (`database.retained_rows`). All other tables
+        refuse the patient's rows from now on (`database.erased_patients`).
 
         Raises:
             Refused: `database.locked` if a reader keeps a key or readable rows in the write-ahead log.
         """
         stores, patient_ref = list(schemas), self.patient_ref(patient)
-        for schema in stores:
+        for schema in (erased_patients.SCHEMA, *stores):
             self.prepare(schema)
         with self.write() as transaction:
             deleted_count = _delete_rows(transaction, patient, stores, retained)
-            kept_owners = retained_rows.keys_to_keep(transaction, patient_ref, retained)
-        # The rows are gone before the key is, so a crash leaves no unreadable row. The lock keeps out new ones.
+            with transaction.admitting_erased():
+                kept_owners = retained_rows.keys_to_keep(transaction, patient_ref, retained)
+        # The rows are gone before the key is, so a crash leaves no unreadable row.
         with self.write() as transaction:
             deleted_count += _delete_rows(transaction, patient, stores, retained)
             store_owners = [self.keys.owner_in(schema.name, patient_ref) for schema in retained]
@@ -318,6 +320,7 @@ class Database:
         if not names:
             self.erase(patient, schemas)
             return
+        self.prepare(erased_patients.SCHEMA)
         with self.write() as transaction:
             _delete_rows(
                 transaction, patient, list(schemas), [schema for schema in schemas if schema.name in names]
@@ -367,14 +370,14 @@ def _delete_rows(
     patient_ref = database.patient_ref(patient)
     transaction.counts_rows = False  # A restore repeats an erasure, so it loses none of these changes.
     names = sorted(schema.name for schema in retained)
-    row = {
-        "mark": database.lookup("erasure", patient, *names),
-        "account": transaction.encrypt(None, patient + " ".join(names).encode()),
-    }
-    transaction.insert_new(ERASURES, row)
-    for schema in schemas:
-        for hook in () if schema in retained else schema.erasure_hooks:
-            hook(transaction, patient)
+    mark = database.lookup("erasure", patient, *names)
+    account = transaction.encrypt(None, patient + " ".join(names).encode())
+    with transaction.admitting_erased():
+        transaction.insert_new(ERASURES, {"mark": mark, "account": account})
+        erased_patients.add(transaction, mark, patient, names)
+        for schema in schemas:
+            for hook in () if schema in retained else schema.erasure_hooks:
+                hook(transaction, patient)
     retained_tables = [table for table in _patient_tables(retained) if store_of(table)]
     tables = [table for table in _patient_tables(schemas) if table not in retained_tables]
     return _delete_from(transaction.connection, tables, patient_ref)

@@ -54,8 +54,8 @@ AREAS: Final = {
             "Copy the node's current `institution.wallet` into this process's folder.",
         ),
         "database.erased": CatalogueEntry(
-            "The data belongs to a patient whose key has been destroyed by an erasure.",
-            "Do not retry, because the data cannot be recovered.",
+            "The data belongs to an erased patient, so it cannot be read or stored.",
+            "Do not retry. If the person returns as a patient, give them a new account.",
         ),
         "database.not_migrated": CatalogueEntry(
             "A file of an earlier release could not be moved into the database. The file is unchanged.",

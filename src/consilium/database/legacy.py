@@ -71,7 +71,7 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
         with exclusive_folder_lock(database.folder):
             batch = [path for path in batch if path.exists()]  # Another process may have been faster.
             _request_erasures(database)
-            with database.write() as transaction:
+            with database.write() as transaction, transaction.admitting_erased():
                 for path in batch:
                     if _mark_imported(transaction, path):
                         with _import_errors(path):

@@ -9,7 +9,7 @@ from pathlib import Path
 from consilium.client.wallet import Wallet
 from consilium.config.layout import CONFIG_FILE, node_config
 from consilium.config.loader import Config
-from consilium.database import catalog
+from consilium.database import catalog, erased_patients
 from consilium.database.backends import KEYS_SCHEMA, Backend, PostgresqlBackend, SqliteBackend
 from consilium.database.connection import Database
 from consilium.database.keys import DATABASE_KEY, KeyStore, create_key_store, owner_secret_of
@@ -107,6 +107,7 @@ def _open(
                 files.write_atomically(id_file, f"{key_store.database_id}\n".encode())
         database = Database(main_store, key_store, folder, config, wallet)
         database.prepare(CORE)
+        erased_patients.prepare(database)
         on_failure.pop_all()
     return database
 

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from consilium.database.schema import StoreSchema
 
 BUILT_IN: Final[tuple[str, ...]] = (
+    "consilium.database.erased_patients",
     # Ingestion
     "consilium.ingest.matching.tables",
     "consilium.database.managed_wallets",

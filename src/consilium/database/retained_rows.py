@@ -38,7 +38,8 @@ def move_all(database: Database, schemas: Sequence[StoreSchema], progress: Calla
         while True:
             with database.write() as transaction:
                 rows = transaction.execute(query).all()
-                _move_rows(transaction, table, store, rows)
+                with transaction.admitting_erased():
+                    _move_rows(transaction, table, store, rows)
             if len(rows) < STREAM_PAGE_ROWS:
                 break
             progress(row_count := row_count + len(rows))

@@ -6,7 +6,7 @@ entry, so a page that refreshes itself does not fill the log, and storing an ent
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -14,7 +14,7 @@ import sqlalchemy as sa
 
 from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.database.connection import Database
-from consilium.database.schema import ERASURES, StoreSchema, patient_column
+from consilium.database.schema import StoreSchema, patient_column
 from consilium.database.transaction import DatabaseTransaction
 
 PERIOD_MS: Final = 5 * 60_000
@@ -29,9 +29,6 @@ ENTRIES: Final = SCHEMA.table(
     sa.Column("key", sa.LargeBinary, primary_key=True),
     sa.Column("entry", sa.LargeBinary, nullable=False),
     retainable=False,
-)
-_ERASURE_MARKS: Final = sa.select(ERASURES.c.mark).where(
-    ERASURES.c.mark.in_(sa.bindparam("marks", expanding=True, type_=sa.LargeBinary))
 )
 
 
@@ -51,7 +48,7 @@ def add(database: Database, reads: Sequence[tuple[bytes, StaffRead]]) -> None:
             patients = {patient for patient, _ in batch}
             refs = {
                 patient: database.patient_ref(patient)
-                for patient in patients - erased_among(transaction, patients)
+                for patient in transaction.without_erased(ENTRIES, patients)
             }
             if len(refs) > 1:
                 database.keys.create(refs.values())
@@ -67,13 +64,6 @@ def add(database: Database, reads: Sequence[tuple[bytes, StaffRead]]) -> None:
                 if patient in refs
             ]
             transaction.insert_new(ENTRIES, rows)
-
-
-def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
-    """Return those of the patients whom the database has erased."""
-    patients_by_mark = {transaction.database.lookup("erasure", patient): patient for patient in patients}
-    marks = transaction.execute(_ERASURE_MARKS, {"marks": list(patients_by_mark)}).scalars()
-    return {patients_by_mark[mark] for mark in marks}
 
 
 def reads_of(transaction: DatabaseTransaction, patient: bytes) -> Iterator[StaffRead]:

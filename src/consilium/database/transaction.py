@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import secrets
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
@@ -11,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database import direct
-from consilium.database.keys import HASH_BYTES, Key, PatientRef, key_id_of, patient_of
+from consilium.client.crypto.boxes import CIPHER_KEY_BYTES
+from consilium.database import direct, erased_patients
+from consilium.database.keys import HASH_BYTES, KEY_ID_BYTES, Key, PatientRef, key_id_of, patient_of
 from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
 from consilium.database.store_keys import store_of, with_store_keys
 from consilium.ledger import codec
@@ -42,20 +44,26 @@ class DatabaseTransaction:
         """Whether a restore reports this transaction's changes as lost if they are in no backup."""
         self.scrubs_log = False
         """Set this after deleting personal data that the institution's key encrypts, so that no copy remains."""
+        self._refuses_erased = True
+        self._retained_stores: dict[PatientRef, frozenset[str] | None] = {}
+        """The owners that have been looked up. The value is None for one who is not erased."""
         self._keys: dict[tuple[str, bytes], Key] = {}
         self._announced_patients: Sequence[PatientRef] = ()
         self._written_rows: Counter[str] = Counter()
 
     def execute(self, statement: sa.Executable, values: Values | None = None) -> sa.CursorResult[Any]:
-        """Execute a SQLAlchemy Core statement, once for each mapping of a list."""
+        """Execute a SQLAlchemy Core statement, once for each mapping of a list.
+
+        Raises:
+            Refused: `database.erased` if the statement would store a row of an erased patient. It then stores no row.
+        """
         if statement.is_dml and not self.is_write:
             raise RuntimeError("a read transaction cannot change the database")
-        if (
-            isinstance(statement, sa.Insert | sa.Update)
-            and isinstance(statement.table, sa.Table)
-            and (store := store_of(statement.table))
-        ):
-            statement, values = with_store_keys(self, store, statement, values)
+        if isinstance(statement, sa.Insert | sa.Update) and isinstance(statement.table, sa.Table):
+            if PATIENT in statement.table.c:
+                self.require_admitted(statement.table, erased_patients.owners_in(statement, values))
+            if store := store_of(statement.table):
+                statement, values = with_store_keys(self, store, statement, values)
         result = direct.execute(self.connection, statement, values)
         if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
             is_lost_on_restore = (
@@ -74,6 +82,44 @@ class DatabaseTransaction:
             if is_lost_on_restore and row_count:
                 self._written_rows[table.name] += row_count
         return result
+
+    def admits(self, table: sa.Table, owner: PatientRef | None) -> bool:
+        """Return whether a table accepts an owner's rows.
+
+        It refuses those of an erased patient, unless a retention rule has kept the patient's rows in that table.
+        """
+        stores = None if owner is None else self._retained_for(owner)
+        return stores is None or store_of(table) in stores
+
+    def without_erased(self, table: sa.Table, patients: Iterable[bytes]) -> list[bytes]:
+        """Return, in order, those of the patients' ledger ids whose rows a table accepts. Use it to filter a batch."""
+        owners = [(patient, self.database.patient_ref(patient)) for patient in patients]
+        self._look_up_erasures([owner for _, owner in owners])
+        return [patient for patient, owner in owners if self.admits(table, owner)]
+
+    def require_admitted(self, table: sa.Table, owners: Collection[PatientRef]) -> None:
+        """Raise Refused `database.erased` unless a table accepts the rows of all these owners."""
+        self._look_up_erasures(owners)
+        if not all(self.admits(table, owner) for owner in owners):
+            raise Refused("database.erased", "the patient has been erased, so nothing was stored")
+
+    def refuse_children(self, keys: Iterable[bytes]) -> None:
+        """Treat the keys of rows that an erasure is about to delete as erased patients. Call it in an erasure hook.
+
+        For example, a claim finds its patient through its coverage. If the coverage is gone, the store uses the
+        coverage's key as the claim's patient, and the database refuses the claim.
+        """
+        erased_patients.add_parents(self, keys)
+
+    @contextmanager
+    def admitting_erased(self) -> Iterator[None]:
+        """Let the block write erased patients' rows. This is for migrations, replays and erasures, which move rows."""
+        was_refusing, self._refuses_erased = self._refuses_erased, False
+        try:
+            yield
+        finally:
+            self._refuses_erased = was_refusing
+            self._retained_stores.clear()
 
     def store_written_rows(self) -> None:
         """Add the number of rows that this transaction changed in each table to the totals in WRITTEN_ROWS.
@@ -126,14 +172,22 @@ class DatabaseTransaction:
         if len(self._keys) + 4 * len(patients) > CACHED_KEYS_MAX:
             self._keys.clear()
         self._announced_patients = patients
+        if self.is_write:
+            self._look_up_erasures(list(filter(None, patients)))
         self._load(patients)
 
     def require_keys(self, owners: Sequence[PatientRef]) -> None:
-        """Read the owners' keys, and create the missing ones in one transaction of the key store."""
+        """Read the owners' keys, and create the missing ones in one transaction of the key store.
+
+        An erased patient gets no new key.
+        """
         for start in range(0, len(owners), STREAM_PAGE_ROWS):
             batch = owners[start : start + STREAM_PAGE_ROWS]
             self._load(batch)
-            if new_owners := [owner for owner in batch if ("patient", owner) not in self._keys]:
+            self._look_up_erasures([patient_of(owner) for owner in batch])
+            if new_owners := [
+                owner for owner in batch if ("patient", owner) not in self._keys and self._may_have_key(owner)
+            ]:
                 self.database.keys.create(new_owners)
                 self._load(new_owners)
 
@@ -155,11 +209,16 @@ class DatabaseTransaction:
         """Encrypt bytes under a patient's key, which is created if necessary, or under the institution's for None.
 
         When an application writes the result to a retainable table, `execute` moves it to the patient's store key.
+        An erased patient gets no new key, so nobody can decrypt the result.
         """
         keys = self.database.keys
         if patient is None:
             return keys.institution_key.encrypt(plaintext)
-        key = self._keys.get(("patient", patient)) or self._cache(keys.require(patient))
+        if (key := self._keys.get(("patient", patient))) is None:
+            if self._may_have_key(patient):
+                key = self._cache(keys.require(patient))
+            else:
+                key = Key(secrets.token_bytes(KEY_ID_BYTES), secrets.token_bytes(CIPHER_KEY_BYTES))
         return key.encrypt(plaintext)
 
     def decrypt(self, ciphertext: bytes) -> bytes:
@@ -193,6 +252,26 @@ class DatabaseTransaction:
                 self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")
             raise
         direct.control(self.connection, "RELEASE SAVEPOINT nested")
+
+    def _may_have_key(self, owner: PatientRef) -> bool:
+        """Return whether an owner is not erased, or still has a retained store."""
+        return self._retained_for(patient_of(owner)) != frozenset()
+
+    def _retained_for(self, owner: PatientRef) -> frozenset[str] | None:
+        if not self._refuses_erased:
+            return None
+        if owner not in self._retained_stores:
+            self._look_up_erasures([owner])
+        return self._retained_stores[owner]
+
+    def _look_up_erasures(self, owners: Collection[PatientRef]) -> None:
+        if not self._refuses_erased or all(owner in self._retained_stores for owner in owners):
+            return
+        if len(self._retained_stores) > CACHED_KEYS_MAX:
+            self._retained_stores.clear()
+        new_owners = [owner for owner in owners if owner not in self._retained_stores]
+        stores_by_owner = erased_patients.retained_stores(self, new_owners)
+        self._retained_stores.update({owner: stores_by_owner.get(owner) for owner in new_owners})
 
     def _cache(self, key: Key) -> Key:
         if len(self._keys) >= CACHED_KEYS_MAX:

@@ -40,8 +40,9 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
             # A trigger could obstruct a migration. The node creates it again, and reports a gap in the journal.
             drop_triggers(transaction, schema.tables)
             operations = Operations(MigrationContext.configure(transaction.connection))
-            for step in schema.migrations[old_version - 1 :]:
-                step(operations, transaction)
+            with transaction.admitting_erased():
+                for step in schema.migrations[old_version - 1 :]:
+                    step(operations, transaction)
         if old_version is not None:
             require_tables(transaction.connection, schema, database_name)
         transaction.upsert(

@@ -160,8 +160,8 @@ def test_an_erasure_makes_every_copy_of_a_row_unreadable(database):
     with reopened(database) as other:
         assert texts(other) == ["asthma", "gout"]
         assert [database.erase(ADA, [SCHEMA]), database.erase(ADA, [SCHEMA])] == [1, 0]
-        add(other, ADA, "a new key")
-        assert texts(other) == ["gout", "a new key"]
+        assert code_of(add, other, ADA, "a late note") == "database.erased"
+        assert texts(other) == ["gout"]
         with other.read() as transaction:
             assert code_of(transaction.decrypt, copied) == "database.erased"
         for needle in (wrapped, copied, b"gout", BEA):

@@ -151,9 +151,9 @@ class _StoredAttempt(Attempt):
     def _finish(self, reply: Reply) -> None:
         with self._database.write() as transaction:
             should_store = not self._require_held(transaction) and len(reply.body) <= RESPONSE_BYTES_MAX
+            patients = {self._database.patient_ref(patient) for patient in reply.patients}
             response = None
-            if should_store:
-                patients = {self._database.patient_ref(patient) for patient in reply.patients}
+            if should_store and all(transaction.admits(MENTIONS, patient) for patient in patients):
                 encoded_reply = msgspec.msgpack.encode(reply)
                 response = encrypt_response(
                     transaction, self._request_id, encoded_reply, patients, self._until_ms

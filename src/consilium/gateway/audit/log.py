@@ -54,7 +54,7 @@ class AuditLog:
         self.database = database
 
     def add(self, events: Sequence[dict[str, Any]]) -> None:
-        """Append the events that the log does not have yet."""
+        """Append the events that the log does not have yet. An event about an erased patient loses its entities."""
         database = self.database
         patient_refs = [
             None if patient_id is None else database.patient_ref(patient_id)
@@ -62,6 +62,12 @@ class AuditLog:
         ]
         with database.write() as transaction:
             transaction.require_keys(list(set(filter(None, patient_refs))))
+            owned_events = [
+                (event, patient_ref)
+                if transaction.admits(EVENTS, patient_ref)
+                else (_without_patient(event), None)
+                for event, patient_ref in zip(events, patient_refs, strict=True)
+            ]
             event_rows = [
                 {
                     "time_ms": dates.parse(event["recorded"]).span_us()[0] // 1_000,
@@ -70,7 +76,7 @@ class AuditLog:
                     "requester": self._user_key(user_in(event) or b""),
                     "event": transaction.pack(patient_ref, event),
                 }
-                for event, patient_ref in zip(events, patient_refs, strict=True)
+                for event, patient_ref in owned_events
             ]
             transaction.insert_new(EVENTS, event_rows)
 
@@ -125,6 +131,18 @@ class AuditLog:
 
     def _user_key(self, user_id: bytes) -> bytes:
         return self.database.lookup("audit_log.user", user_id)
+
+
+def _without_patient(event: dict[str, Any]) -> dict[str, Any]:
+    """Return an event without its entities, and without the patient as an agent."""
+    patient_id = (patient_in(event) or b"").hex()
+    agents = [
+        {name: agent[name] for name in ("type", "requestor") if name in agent}
+        if agent.get("who", {}).get("identifier", {}).get("value") == patient_id
+        else agent
+        for agent in event["agent"]
+    ]
+    return {name: value for name, value in event.items() if name != "entity"} | {"agent": agents}
 
 
 def _read_events(

@@ -18,7 +18,6 @@ from consilium.database import (
     StoreSchema,
     Unowned,
     patient_column,
-    staff_reads,
 )
 from consilium.gateway.audit.events import patient_in, user_in
 
@@ -95,9 +94,9 @@ def _owner_of(transaction: DatabaseTransaction, message: bytes) -> PatientRef | 
     if (patient := patient_in(event)) is None:
         return None
     owner = transaction.database.patient_ref(patient)
-    if transaction.database.keys.of_patient(owner) is not None:
-        return owner
-    return None if user_in(event) is None or staff_reads.erased_among(transaction, [patient]) else owner
+    if user_in(event) is None and transaction.database.keys.of_patient(owner) is None:
+        return None
+    return owner if transaction.admits(MESSAGES, owner) else None
 
 
 @SCHEMA.migration

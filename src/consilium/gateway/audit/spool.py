@@ -7,7 +7,7 @@ ends with the patient's reference, so that an erasure can delete it.
 from __future__ import annotations
 
 import threading
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -17,7 +17,7 @@ import sqlalchemy as sa
 import structlog
 
 from consilium.client.rpc.disclosure_log import StaffRead
-from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned, staff_reads
+from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import names_in, sync_folder, write_atomically
@@ -41,11 +41,11 @@ PARTLY_ERASED: Final = SCHEMA.table(
     "partly_erased",
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     unowned=Unowned(
-        "A keyed hash keeps an erased patient's spooled entries out of the log.",
+        "A row holds only a keyed hash that an earlier release wrote.",
         until="the database is deleted",
     ),
 )
-"""Keyed hashes of the erased patients for whom another store retains data. The database records only full erasures."""
+"""Only release 0.4.0 uses this table. It stays, because a restore repeats no erasure across a store's versions."""
 
 _log: Final = structlog.get_logger("gateway")
 
@@ -121,18 +121,6 @@ class Spool:
                 path.rename(path.with_suffix(DAMAGED_SUFFIX))
 
 
-def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
-    """Return those of the patients whose waiting entries an erasure has made obsolete."""
-    patients_by_mark = {_mark(transaction.database, patient): patient for patient in patients}
-    query = sa.select(PARTLY_ERASED.c.mark).where(PARTLY_ERASED.c.mark.in_(patients_by_mark))
-    partly_erased = {patients_by_mark[mark] for mark in transaction.execute(query).scalars()}
-    return partly_erased | staff_reads.erased_among(transaction, patients)
-
-
-def _mark(database: Database, patient: bytes) -> bytes:
-    return database.lookup("audit_spool.erased", patient)
-
-
 def _owner(database: Database, patient: bytes | None) -> str:
     return "none" if patient is None else database.patient_ref(patient).hex()
 
@@ -141,7 +129,5 @@ def _owner(database: Database, patient: bytes | None) -> str:
 def _delete_files(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete a patient's files in this process's folder. Other gateways discard theirs when they drain the spool."""
     database = transaction.database
-    if not erased_among(transaction, [patient]):
-        transaction.insert_new(PARTLY_ERASED, {"mark": _mark(database, patient)})
     for path in (database.folder / FOLDER).glob(f"*-{_owner(database, patient)}*"):
         path.unlink(missing_ok=True)

@@ -213,7 +213,7 @@ class AuditTrail:
             )  # The process that wrote the files may have had a log. This prepares its store.
         with self._database.write() as transaction:
             patients = {parcel.patient for parcel in parcels if parcel.patient}
-            erased_patients = spool.erased_among(transaction, patients)
+            erased_patients = patients - {*transaction.without_erased(staff_reads.ENTRIES, patients)}
             self._save([parcel for parcel in parcels if parcel.patient not in erased_patients])
         for path in paths:
             path.unlink(missing_ok=True)

@@ -130,14 +130,14 @@ class SharedCharts:
 
     def _save(self, requester_key: bytes, expiry_by_patient: dict[bytes, int]) -> None:
         with self._database.write() as transaction:
-            for patient, until_ms in expiry_by_patient.items():
+            for patient in transaction.without_erased(OPEN_CHARTS, expiry_by_patient):
                 patient_ref = self._database.patient_ref(patient)
                 row = {
                     "requester": requester_key,
                     "patient": patient_ref,
                     "gateway": self._gateway,
                     "value": transaction.encrypt(patient_ref, patient),
-                    "until_ms": until_ms,
+                    "until_ms": expiry_by_patient[patient],
                 }
                 transaction.upsert(OPEN_CHARTS, row)
 

@@ -15,7 +15,7 @@ from aiohttp import web
 from consilium.client.operations.consent.filing import Topics
 from consilium.client.session import Session
 from consilium.contracts.people import identity
-from consilium.database import Database, chart_entries, staff_reads
+from consilium.database import Database, chart_entries
 from consilium.gateway.core import request_facts
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.enforcement import GATE
@@ -37,10 +37,13 @@ def routes(token_resolver: TokenResolver, institution: Session, database: Databa
 
     def store(patient: bytes, choice: RecordedChoice) -> None:
         database.prepare(chart_entries.SCHEMA)
-        with database.write() as transaction:
-            if staff_reads.erased_among(transaction, [patient]):
-                raise Refused("gateway.denied")
-            chart_entries.decline(transaction, patient, choice.declined, is_by_staff=True)
+        try:
+            with database.write() as transaction:
+                chart_entries.decline(transaction, patient, choice.declined, is_by_staff=True)
+        except Refused as refusal:
+            if refusal.code == "database.erased":  # The answer must be the same as for a hidden patient.
+                raise Refused("gateway.denied") from None
+            raise
 
     async def record(request: web.Request) -> web.Response:
         requester, patient = (

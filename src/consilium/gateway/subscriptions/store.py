@@ -270,6 +270,8 @@ class Store:
         ledger_id: bytes,
         time_ms: int,
     ) -> None:
+        if not transaction.admits(QUEUE, self.database.patient_ref(patient)):
+            return
         for subscription_id in subscription_ids:
             if (subscription := self.find(subscription_id)) is None or subscription.status == OFF:
                 continue

@@ -10,10 +10,13 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+import sqlalchemy as sa
 
-from consilium.database import Database, open_database
+from consilium.appkit import plugins
+from consilium.database import Database, catalog, open_database
 from consilium.database.keys import PATIENT_KEYS, key_id_of
 from consilium.database.layout import DATA_FILE
+from consilium.database.schema import PATIENT
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, KeyRows
 from consilium.node.backup.keys import load_recovery_key
@@ -39,6 +42,17 @@ def in_stores(institution: Institution) -> Iterator[tuple[str, bytes]]:
             # Closing any descriptor of an SQLite file would release this process's locks on it.
             elif ".sqlite" not in path.name and not LOADED_FOLDERS & set(path.parts):
                 yield f"{institution.name}'s file {path.name}", path.read_bytes()
+
+
+def tables_with_erased_owners(institution: Institution) -> Iterator[str]:
+    """Yield the name of each table that has a row which it would refuse, because the row's patient is erased."""
+    with open_database(institution.config(), institution.wallet) as database, database.read() as transaction:
+        tables = {table.name: table for schema in plugins.schemas() for table in schema.tables}
+        for name in sorted(catalog.existing_tables(transaction.connection, tables)):
+            if PATIENT in (table := tables[name]).c:
+                owners = transaction.execute(sa.select(table.c[PATIENT]).distinct()).scalars().all()
+                if not all(transaction.admits(table, owner) for owner in owners):
+                    yield name
 
 
 def in_backups(institution: Institution, recovery_key: Path) -> Iterator[tuple[str, bytes]]:

@@ -132,7 +132,7 @@ async def test_a_declared_emergency_replaces_the_reason_for_every_purpose(care, 
 
 async def test_a_list_names_no_member_in_its_error_and_survives_an_erased_one(care, database):
     access_reasons, requester = reasons.AccessReasons(care.south, database), staff_member(care.south)
-    erased_patient, patient = care.patient.identity, care.petra.identity
+    erased_patient, patient = b"an erased person", care.petra.identity
     with pytest.raises(Refused, match=NEEDS_REASON) as raised:
         await access_reasons.require_all(requester, [patient])
     assert patient.hex() not in str(raised.value)

@@ -10,7 +10,14 @@ from consilium.appkit import plugins
 from consilium.config.editor import change_config
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import CONFIG_FILE, node_config
-from consilium.database import StoreSchema, journal, open_database, patient_column, suspensions
+from consilium.database import (
+    StoreSchema,
+    erased_patients,
+    journal,
+    open_database,
+    patient_column,
+    suspensions,
+)
 from consilium.database.schema import CORE
 from consilium.node.backup import create, owners, restore
 from consilium.node.backup.journal import Shipper
@@ -64,7 +71,7 @@ class Institution:
         self.folder, self.root, self.new_url = folder, root, new_url
         self.target, self.recovery_key = root / "target", root / "recovery.key"
         self.ward = ward_schema()
-        self.schemas = [CORE, journal.SCHEMA, owners.SCHEMA, self.ward]
+        self.schemas = [CORE, erased_patients.SCHEMA, journal.SCHEMA, owners.SCHEMA, self.ward]
         self.now_ms = 1_800_000_000_000
         self.stack = ExitStack()
 

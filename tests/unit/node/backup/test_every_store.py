@@ -13,6 +13,7 @@ from consilium.applications.devices.database import assignments, days
 from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.tests import home
 from consilium.config.staff_names import StaffNames, note_login
+from consilium.database import filings
 from consilium.database.schema import CORE, PATIENT
 from consilium.gateway.applications.idempotency import IdempotentRequests, Reply
 from consilium.gateway.audit.outbox import AuditOutbox
@@ -159,3 +160,19 @@ async def test_users_see_their_work_after_a_restore_and_nothing_about_an_erased_
 
     assert await view() == expected
     assert hospital.database.keys.of_patient(hospital.database.patient_ref(BEA)) is None
+
+
+@pytest.mark.parametrize("is_in_backup", [True, False], ids=["backup", "journal"])
+def test_a_restored_database_refuses_an_erased_patient(hospital, is_in_backup):
+    hospital.back_up()
+    hospital.database.erase(ADA, SCHEMAS)
+    if is_in_backup:
+        hospital.back_up()
+    hospital.ship()
+
+    hospital.lose_and_restore()
+
+    with hospital.database.write() as transaction:
+        filings.note(transaction, BEA, ["Condition"], 0)
+        with pytest.raises(Refused, match=r"database\.erased"):
+            filings.note(transaction, ADA, ["Condition"], 0)

@@ -227,6 +227,15 @@ def _add_patient_payments(operations: object, transaction: DatabaseTransaction) 
     PATIENT_PAYMENTS.create(transaction.connection, checkfirst=True)
 
 
+@SCHEMA.before_erasure
+def _refuse_late_rows(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Refuse later rows of the patient's coverages and claims, which name the patient only through those."""
+    patient_ref = transaction.database.patient_ref(patient)
+    for table in (COVERAGES, CLAIMS):
+        keys_query = sa.select(table.c.key).where(table.c.patient == patient_ref)
+        transaction.refuse_children(transaction.execute(keys_query).scalars().all())
+
+
 SKIPPED_CONTROL_NUMBERS: Final = 1_000_000
 """A partner rejects an X12 interchange as a duplicate if it has the control number of one that a restore has lost."""
 

@@ -189,18 +189,14 @@ class ClaimsDatabase:
             raise UNKNOWN_CARD(f"the card for claim {known_claim.id.hex()}")
 
     async def keep_unless_erased(self, known_claim: KnownClaim) -> bool:
-        """Store a committed claim or its response after a wait for the network. Return whether it was stored.
-
-        An erasure may have deleted the coverage meanwhile. The claim would then have no patient, and never be erased.
-        """
-
-        def write(tables: ClaimsTables) -> bool:
-            has_patient = bool(tables.cover(known_claim.look) or tables.claim(known_claim.id))
-            if has_patient:
-                tables.keep_claim(known_claim, is_committed=True)
-            return has_patient
-
-        return await self.change(write)
+        """Store a committed claim or its response, and return False if the database refuses it as erased."""
+        try:
+            await self.keep_claim(known_claim)
+        except Refused as refusal:
+            if refusal.code != "database.erased":
+                raise
+            return False
+        return True
 
     async def claim(self, claim_id: bytes) -> KnownClaim | None:
         """Return the claim with this ledger id, or None."""
@@ -418,11 +414,24 @@ class ClaimsDatabase:
             self._deferred_writes[:0] = deferred_writes  # Keep the deferred writes that failed.
 
     async def _write(self, write: Write) -> None:
-        """Execute a write, and return once it is durable."""
-        self._writes.append(write)
+        """Execute a write, and return once it is durable. Raises Refused `database.erased` for an erased patient."""
+        refusals: list[Refused] = []
+
+        def write_alone(tables: ClaimsTables) -> None:
+            try:
+                with self._database.write():  # This savepoint protects the other writes of the batch.
+                    write(tables)
+            except Refused as refusal:
+                if refusal.code != "database.erased":
+                    raise
+                refusals.append(refusal)
+
+        self._writes.append(write_alone)
         if self._pending_batch is None:
             self._pending_batch = asyncio.ensure_future(self._write_all())
         await asyncio.shield(self._pending_batch)
+        if refusals:
+            raise refusals[0]
 
     async def _write_all(self) -> None:
         await asyncio.sleep(0)  # Let other ready writers join this batch.

@@ -422,6 +422,8 @@ class ClaimsTables:
             self._patient_of(claim_id),
             is_pending or state in OPEN_STATES,
         )
+        if not self._transaction.admits(STAGES, patient):
+            return
         encrypted_digest = None if reply_digest is None else self._transaction.encrypt(patient, reply_digest)
         self._transaction.upsert(
             STAGES, {"key": key, "patient": patient, "is_open": is_open, "reply": encrypted_digest}
@@ -434,8 +436,9 @@ class ClaimsTables:
         return None if row is None or row.reply is None else self._transaction.decrypt(row.reply)
 
     def save_read_error(self, object_id: bytes, code: str, detail: str) -> None:
-        """Store why a claim or payment could not be read."""
-        self._save_in_sequence(UNREAD, "error", object_id, (object_id, code, detail))
+        """Store why a claim or payment could not be read, unless it has been erased."""
+        if self._transaction.admits(UNREAD, self._patient_of(object_id)):
+            self._save_in_sequence(UNREAD, "error", object_id, (object_id, code, detail))
 
     def mark_read(self, object_id: bytes) -> None:
         """Delete the error of a claim or payment that has now been read."""
@@ -449,14 +452,17 @@ class ClaimsTables:
     # --- payments -----------------------------------------------------------------------------------------------------
 
     def keep_payment(self, known_payment: KnownPayment, *, is_committed: bool) -> None:
-        """Store a payment with its parts and names."""
+        """Store a payment with its parts and names. The line of an erased claim keeps only its amount."""
         remittance = known_payment.text.remittance
         parts = list(remittance.parts)
         for line_index, (claim_id, part) in enumerate(
             zip(known_payment.claims, remittance.parts, strict=False)
         ):
             self.keep_part(known_payment.id, line_index, claim_id, part.amount)
+            parts[line_index] = replace(part, claim=(), answer=())
             patient = self._patient_of(claim_id)
+            if not self._transaction.admits(PART_NAMES, patient):
+                continue
             encrypted_names = self._transaction.pack(patient, (part.claim, part.answer))
             self._transaction.insert_new(
                 PART_NAMES,
@@ -468,7 +474,6 @@ class ClaimsTables:
                     "names": encrypted_names,
                 },
             )
-            parts[line_index] = replace(part, claim=(), answer=())
         redacted_payment = PaymentText(replace(remittance, parts=tuple(parts)))
         row = {
             "key": self._key(known_payment.id),
@@ -608,19 +613,25 @@ class ClaimsTables:
         )
 
     def _patient_of(self, object_id: bytes) -> PatientRef | None:
-        """Return the patient of a stored claim or coverage, or None for any other id."""
+        """Return the patient of a stored or erased claim or coverage, or None for any other id."""
         key = self._key(object_id)
         for query in (_PATIENT_OF_CLAIM, _PATIENT_OF_COVERAGE):
             if row := self._first(query, object_key=key):
                 return PatientRef(row.patient)
-        return None
+        return self._erased_owner(key)
+
+    def _erased_owner(self, key: bytes) -> PatientRef | None:
+        """Return an owner whose rows the database refuses, if an erasure has deleted this claim or coverage."""
+        return None if self._transaction.admits(CLAIMS, PatientRef(key)) else PatientRef(key)
 
     def _patient_of_cover(self, card_code: bytes) -> PatientRef:
         """Return the reference of a coverage's patient. Until the coverage is stored, it is derived from the card
         code.
         """
-        row = self._first(_PATIENT_OF_COVERAGE, object_key=self._key(card_code))
-        return self._database.patient_ref(card_code) if row is None else PatientRef(row.patient)
+        key = self._key(card_code)
+        if row := self._first(_PATIENT_OF_COVERAGE, object_key=key):
+            return PatientRef(row.patient)
+        return self._erased_owner(key) or self._database.patient_ref(card_code)
 
     def _key(self, object_id: bytes) -> bytes:
         return self._database.lookup("claims.id", object_id)

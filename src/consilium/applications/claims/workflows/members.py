@@ -98,7 +98,7 @@ def card_on(cards: Sequence[KnownCover], day: date | None) -> KnownCover:
 
 def is_final(refusal: Refused) -> bool:
     """Return whether the claim itself caused an error, so that a retry cannot succeed."""
-    prefixes = ("bundle.", "claims.", "codec.", "erasure.", "money.", "transaction.too_")
+    prefixes = ("bundle.", "claims.", "codec.", "database.erased", "erasure.", "money.", "transaction.too_")
     return refusal.code.startswith(prefixes) and refusal.code != "claims.taken"
 
 

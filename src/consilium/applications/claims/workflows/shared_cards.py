@@ -33,7 +33,7 @@ async def register(billing: Billing, shared_cards: Sequence[SharedCard]) -> None
                 await require_not_erased(billing.session, coverage[1].person)
                 await billing.register_card(presented_card)
         except Refused as refusal:
-            if refusal.code.startswith(("rpc.", "database.")):
+            if refusal.code.startswith(("rpc.", "database.")) and refusal.code != "database.erased":
                 raise
 
     await in_parts(shared_cards, register_card)

@@ -174,7 +174,8 @@ async def _run_each(subjects: Sequence[_T], work: Callable[[_T], Awaitable[None]
         try:
             await work(subject)
         except Refused as refusal:
-            errors.append(refusal)
+            if refusal.code != "database.erased":  # An erasure has made the work unnecessary.
+                errors.append(refusal)
 
     await in_parts(subjects, run)
     if errors:

@@ -40,7 +40,7 @@ def add_members(transaction: DatabaseTransaction, order_id: bytes, patients: Ite
     """Record the patients of a delivery. This is idempotent."""
     sale_key, rows = _sale_key(transaction, order_id), []
     transaction.insert_new(SALES, {"key": sale_key, "sale": transaction.pack(None, Sale(order_id))})
-    for patient in patients:
+    for patient in transaction.without_erased(MEMBERS, patients):
         patient_ref = transaction.database.patient_ref(patient)
         rows.append(
             {
@@ -117,7 +117,8 @@ def settle(
         return
     forget(transaction, order_ids)
     rows = []
-    for patient, payment in payments_by_patient.items():
+    for patient in transaction.without_erased(PAYMENTS, payments_by_patient):
+        payment = payments_by_patient[patient]
         patient_ref, key = transaction.database.patient_ref(patient), _payment_key(transaction, payment)
         rows.append(
             {

@@ -24,7 +24,7 @@ class AggregationTables:
 
     def put_rows(self, source_id: bytes, rows: Mapping[bytes, UsedRow]) -> None:
         """Replace the rows of a table or aggregation, which are keyed by patient id."""
-        transaction, patients = self._transaction, list(rows)
+        transaction, patients = self._transaction, self._transaction.without_erased(SECURE_ROWS, rows)
         transaction.execute(SECURE_ROWS.delete().where(SECURE_ROWS.c.source == source_id))
         for start in range(0, len(patients), PATIENTS_PER_QUERY):
             patients_by_ref = {

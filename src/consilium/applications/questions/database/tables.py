@@ -40,7 +40,7 @@ class AnswerTables:
     ) -> None:
         """Store a table, and add these patients to its members."""
         self.transaction.upsert(TABLES, {"id": table_id, "way": mode, "document": document_digest})
-        for batch in self._patient_ref_batches(patients):
+        for batch in self._patient_ref_batches(self.transaction.without_erased(MEMBERS, patients)):
             self.transaction.database.keys.create(
                 batch
             )  # A backup encrypts each row under its patient's key.
@@ -93,7 +93,7 @@ class AnswerTables:
         values_by_ref = {
             database.patient_ref(patient): patient_values for patient, patient_values in values.items()
         }
-        for batch in self._patient_ref_batches(values):
+        for batch in self._patient_ref_batches(transaction.without_erased(USED_VALUES, values)):
             transaction.load_keys(batch)
             common_columns = {"table_id": table_id, "dataset": dataset_hash}
             rows = [

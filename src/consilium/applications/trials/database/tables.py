@@ -55,7 +55,9 @@ class LogTables:
         return all(self._transaction.execute(query).first() is None for query in queries)
 
     def add_person(self, person: Person) -> None:
-        """Append a participant's name."""
+        """Append a participant's name. Raises Refused `database.erased` if it is linked to an erased account."""
+        if person.patient:  # The row's owner is the participant, who is not the account.
+            self._transaction.require_admitted(PEOPLE, [self._database.patient_ref(person.patient)])
         number = self._transaction.next_number("trials")
         patient_ref = self._database.patient_ref(person.participant)
         # An earlier row may link the participant to another account.
@@ -81,9 +83,11 @@ class LogTables:
         self._transaction.insert(
             INVITATIONS, self._row(number, (invitation.invitation, invitation.call, invitation.sealed))
         )
+        recipients = set(self._transaction.without_erased(RECIPIENTS, invitation.people))
         recipients_by_ref = {
             self._database.patient_ref(patient): (index, patient)
             for index, patient in enumerate(invitation.people)
+            if patient in recipients
         }
         self._database.keys.create(recipients_by_ref)
         self._transaction.insert(

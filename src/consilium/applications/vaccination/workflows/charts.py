@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from consilium.appkit import terminology_of
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.database import doses
+from consilium.applications.vaccination.database.schema import DOSES
 from consilium.applications.vaccination.formats import fhir
 from consilium.applications.vaccination.model import entry
 from consilium.applications.vaccination.model.dose import Dose, has_same_facts
@@ -130,6 +131,8 @@ def _merge(
     def id_of(dose: Dose) -> bytes:
         return doses.id_of(transaction.database, account, dose.vaccination)
 
+    if not transaction.admits(DOSES, transaction.database.patient_ref(account)):
+        return
     unmatched_doses = {id_of(dose): dose for dose in chart_doses}
     for stored_dose in doses.of_patient(transaction, account):
         chart_dose = unmatched_doses.pop(id_of(stored_dose), None)

@@ -167,6 +167,8 @@ class ExportSeries:
     def _save(self, patient: bytes, chart: _Chart) -> None:
         patient_ref = self._database.patient_ref(patient)
         with self._database.write() as transaction:
+            if not transaction.admits(VERSIONS, patient_ref):
+                return
             row = {"series": self._key, "patient": patient_ref, "value": transaction.pack(patient_ref, chart)}
             transaction.upsert(VERSIONS, row)
 

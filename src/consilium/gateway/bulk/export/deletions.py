@@ -167,6 +167,8 @@ class DeletionTracker:
     def _save(self, patient: bytes, changed_copies: Mapping[str, _Copy]) -> None:
         patient_ref = self._database.patient_ref(patient)
         with self._database.write() as transaction:
+            if not transaction.admits(EXPORTED, patient_ref):
+                return
             packed_copies = transaction.pack(patient_ref, {**self._read(patient), **changed_copies})
             transaction.upsert(
                 EXPORTED, {"requester": self._key, "patient": patient_ref, "value": packed_copies}

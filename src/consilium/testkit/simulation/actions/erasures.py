@@ -263,6 +263,8 @@ async def erased_content_is_gone(world: World) -> None:
     ]
     for member in world.network.members:
         _require_absent(world, items, remains.in_stores(member))
+        for table in remains.tables_with_erased_owners(member):
+            raise Violation(ERASED, f"{member.name}'s table {table} has a row of an erased patient")
         if items_of_erased_patients and member.name in world.state(operations.Backups):
             await operations.back_up(world, member)
             contents = remains.in_backups(member, operations.recovery_key(world, member))

@@ -151,7 +151,7 @@ async def review_of(office: ClaimsContext, draft: Draft) -> Review:
         try:
             await _check_content(office, review, [claim for claim in own_claims if claim not in visit_claims])
         except Refused as refusal:  # One faulty draft or plan must not break the worklist.
-            if refusal.code.startswith(("rpc.", "database.")):
+            if refusal.code.startswith(("rpc.", "database.")) and refusal.code != "database.erased":
                 raise
             review.problems.append("invalid")
     return review
@@ -223,7 +223,7 @@ async def _current_coverages(
         try:
             latest_cover = await office.billing.latest_cover(known_cover)
         except Refused as refusal:
-            if refusal.code.startswith(("rpc.", "database.")):
+            if refusal.code.startswith(("rpc.", "database.")) and refusal.code != "database.erased":
                 raise
             has_replaced_card |= refusal.code == CARD_REPLACED.code
         else:

@@ -1,0 +1,150 @@
+"""The list of erased patients, against which a write transaction checks the owner of each row that it stores.
+
+An erasure adds its patient in the transaction that deletes their rows, and the database has one writer at a time. A
+late write therefore either commits first and is deleted, or finds the patient in the list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+import sqlalchemy as sa
+from sqlalchemy.sql import visitors
+
+from consilium.database.keys import HASH_BYTES, PatientRef
+from consilium.database.schema import ERASURES, PATIENT, StoreSchema, Unowned
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.database.connection import Database
+    from consilium.database.transaction import DatabaseTransaction, Values
+
+ACCOUNT_BYTES: Final = 16
+OWNERS_PER_QUERY: Final = 500
+
+SCHEMA: Final = StoreSchema("erased")
+OWNERS: Final = SCHEMA.table(
+    "owners",
+    sa.Column("erasure", sa.LargeBinary, primary_key=True),
+    sa.Column("owner", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("retained", sa.LargeBinary),
+    cache="A restore repeats the later erasures.",
+    unowned=Unowned(
+        "A keyed hash refuses later writes for an erased patient.", until="the database is deleted"
+    ),
+)
+"""A row for each row of ERASURES, and for each erased row through which other rows find their patient.
+
+`owner` is a keyed hash of the patient column's value. `retained` holds the encrypted names of the retained stores.
+"""
+
+_BY_OWNERS: Final = sa.select(OWNERS.c.owner, OWNERS.c.retained).where(
+    OWNERS.c.owner.in_(sa.bindparam("owners", expanding=True, type_=sa.LargeBinary))
+)
+_UNLISTED: Final = ERASURES.select().where(~sa.exists().where(OWNERS.c.erasure == ERASURES.c.mark))
+
+
+class _Parameters(NamedTuple):
+    """The names of a statement's parameters that may hold a row's owner, and the owners that it may contain itself."""
+
+    names: frozenset[str]
+    literals: frozenset[PatientRef]
+
+
+_parameters_by_statement: Final[WeakKeyDictionary[sa.UpdateBase, _Parameters]] = WeakKeyDictionary()
+
+
+def add(transaction: DatabaseTransaction, erasure: bytes, patient: bytes, retained: Sequence[str]) -> None:
+    """List a patient. `erasure` is the key of their row in ERASURES, and `retained` names the retained stores."""
+    database = transaction.database
+    row = {
+        "erasure": erasure,
+        "owner": _hash(database, database.patient_ref(patient)),
+        "retained": transaction.pack(None, retained) if retained else None,
+    }
+    transaction.insert_new(OWNERS, row)
+
+
+def add_parents(transaction: DatabaseTransaction, keys: Iterable[bytes]) -> None:
+    """List the keys of erased rows, so that no table admits a row that has such a key as its patient."""
+    hashes = [_hash(transaction.database, key) for key in keys]
+    transaction.insert_new(OWNERS, [{"erasure": owner, "owner": owner, "retained": None} for owner in hashes])
+
+
+def retained_stores(
+    transaction: DatabaseTransaction, owners: Sequence[PatientRef]
+) -> dict[PatientRef, frozenset[str]]:
+    """Return the erased ones of these owners, each with the stores that all of their erasures have retained."""
+    stores_by_owner: dict[PatientRef, frozenset[str]] = {}
+    for start in range(0, len(owners), OWNERS_PER_QUERY):
+        owners_by_hash = {
+            _hash(transaction.database, owner): owner for owner in owners[start : start + OWNERS_PER_QUERY]
+        }
+        for row in transaction.execute(_BY_OWNERS, {"owners": list(owners_by_hash)}).all():
+            owner = owners_by_hash[row.owner]
+            stores = frozenset(() if row.retained is None else transaction.unpack(row.retained, list[str]))
+            stores_by_owner[owner] = stores & stores_by_owner.get(owner, stores)
+    return stores_by_owner
+
+
+def prepare(database: Database) -> None:
+    """Create the list, and add the patients whom an earlier release has erased."""
+    database.prepare(SCHEMA)
+    with database.read() as transaction:
+        is_complete = transaction.execute(_UNLISTED.limit(1)).first() is None
+    if not is_complete:
+        with database.write() as transaction:
+            _add_unlisted(transaction)
+
+
+@SCHEMA.after_restore
+def _add_restored(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    _add_unlisted(transaction)
+    return []
+
+
+def _add_unlisted(transaction: DatabaseTransaction) -> None:
+    for row in transaction.execute(_UNLISTED).all():
+        try:
+            entry = transaction.decrypt(row.account)
+        except Refused as refusal:
+            # `database check` reports a damaged value, and a process with the current wallet adds the other kind.
+            if refusal.code not in ("database.damaged", "database.erased", "database.wallet_outdated"):
+                raise
+        else:
+            add(transaction, row.mark, entry[:ACCOUNT_BYTES], entry[ACCOUNT_BYTES:].decode().split())
+
+
+def owners_in(statement: sa.UpdateBase, values: Values | None) -> Collection[PatientRef]:
+    """Return the values that an INSERT or UPDATE statement may write to the patient column."""
+    if (parameters := _parameters_by_statement.get(statement)) is None:
+        parameters = _parameters_by_statement[statement] = _parameters_of(statement)
+    rows = [values] if isinstance(values, Mapping) else values or ()
+    return parameters.literals.union(
+        owner for name in parameters.names for row in rows if isinstance(owner := row.get(name), bytes)
+    )
+
+
+def _parameters_of(statement: sa.UpdateBase) -> _Parameters:
+    # SQLAlchemy has no public accessor for the arguments of `values`.
+    rows = [getattr(statement, "_values", None) or {}]
+    for listed_rows in getattr(statement, "_multi_values", ()):
+        rows += [
+            row if isinstance(row, Mapping) else dict(zip(statement.table.c, row, strict=False))
+            for row in listed_rows
+        ]
+    names, literals = {PATIENT}, set()
+    for value in (value for row in rows for key, value in row.items() if getattr(key, "key", key) == PATIENT):
+        for element in visitors.iterate(value) if isinstance(value, sa.ClauseElement) else [value]:
+            if isinstance(element, sa.BindParameter):
+                names.add(element.key)
+            literal = element.value if isinstance(element, sa.BindParameter) else element
+            if isinstance(literal, bytes) and len(literal) == HASH_BYTES:
+                literals.add(PatientRef(literal))
+    return _Parameters(frozenset(names), frozenset(literals))
+
+
+def _hash(database: Database, owner: bytes) -> bytes:
+    return database.lookup("erased owner", owner)
