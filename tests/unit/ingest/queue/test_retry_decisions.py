@@ -67,7 +67,10 @@ def test_the_queue_also_waits_for_its_database_and_after_a_conflict():
     assert waiting_codes == WAITING | other_codes | database_errors.CODES - {"database.erased"}
 
 
-async def test_a_write_that_can_never_succeed_goes_to_review_and_blocks_nothing(opened, monkeypatch):
+@pytest.mark.parametrize("was_stuck", [False, True])
+async def test_a_write_that_can_never_succeed_goes_to_review_and_blocks_nothing(
+    opened, monkeypatch, was_stuck
+):
     async with opened(records=False) as hospital:
         rpc = hospital.care.north.rpc
         put_envelopes = rpc.put_envelopes
@@ -81,6 +84,11 @@ async def test_a_write_that_can_never_succeed_goes_to_review_and_blocks_nothing(
         large = Change("Observation/7", pulse(61, note=[{"text": "x" * 200_000}]))
         changes = (ADA, large, Change("Observation/8", pulse(62, "8")))
         batches = [await hospital.road.take(delivery(change)) for change in changes]
+        if (
+            was_stuck
+        ):  # Release 0.4.0 left such writes in the queue, as a group that it had started to record.
+            patient = hospital.database.patient_ref(batches[0].patients[0])
+            assert len(hospital.road._start_group(patient, None)[0].numbers) == len(changes)
         async with background_recording(hospital.road):
             assert [(await hospital.settled(batch)).status for batch in batches] == [
                 QueuedBatchStatus.ANCHORED,
