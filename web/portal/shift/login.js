@@ -25,7 +25,7 @@ export async function goToLogin(fhir, hint = "") {
   const [state, verifier] = [word(), word()];
   const redirect = `${location.origin}/`;
   sessionStorage.setItem(KEPT, JSON.stringify({ fhir, state, verifier, redirect, hash: location.hash }));
-  const asked = { response_type: "code", client_id: CLIENT, redirect_uri: redirect, scope: SCOPE, state, aud: fhir, ...(hint && { login_hint: hint }),
+  const asked = { response_type: "code", client_id: CLIENT, redirect_uri: redirect, scope: SCOPE, state, aud: fhir, prompt: "login", ...(hint && { login_hint: hint }),
     code_challenge: base64url(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier))), code_challenge_method: "S256" };
   location.assign(`${address}?${new URLSearchParams(asked)}`);
 }

@@ -25,11 +25,12 @@ from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 from consilium.gateway.rest.outcomes import is_outage
 from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
+from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.oauth import Login, OAuthResponse, Request
 from consilium.gateway.smart.patient_apps import PatientApps
 from consilium.gateway.smart.patients import Patients
-from consilium.gateway.smart.provider import LOGOUT, Attempt, Provider
+from consilium.gateway.smart.provider import LOGOUT, Attempt, AuthenticatedUser, Provider
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.staff import Staff
@@ -38,6 +39,8 @@ from consilium.runtime.net.listener import is_loopback
 
 LOGIN_S: Final = 600
 """The time allowed for completing a login."""
+AGE_TOLERANCE_S: Final = 5
+"""The allowance for rounded timestamps, and for the clocks of two gateways, when an authentication must be recent."""
 PENDING_MAX: Final = 10_000
 PARAMETER_CHARS_MAX: Final = 8_192
 BROWSER_BYTES: Final = 24
@@ -120,6 +123,7 @@ class Logins:
         pending_login = await self._take_pending(parameters.get("state", ""), browser_cookie)
         try:
             user = await self._provider.identify_user(pending_login.attempt, parameters)
+            self._require_recent_authentication(pending_login, user)
             person = await self._staff.log_in(user)
             session_key = await self._session_keys.begin(person.practitioner)
         except Refused as refusal:
@@ -174,6 +178,26 @@ class Logins:
         for practitioner in await self._database.run(revoke):
             await self._session_keys.end(practitioner)
 
+    def _require_recent_authentication(self, pending_login: _Pending, user: AuthenticatedUser) -> None:
+        """Enforce `prompt=login` and `max_age` (OpenID Connect Core 1.0, section 3.1.3.7, step 13).
+
+        Both travel through the browser, whose user can remove them, so only the ID token shows that they were obeyed.
+        """
+        attempt = pending_login.attempt
+        if not (attempt.prompt or attempt.max_age):
+            return
+        if not user.authenticated_s:  # The provider's client has already refused this under `max_age`.
+            _log.warning("gateway.login_age_unknown", issuer=user.issuer)
+            return
+        login_duration_s = LOGIN_S - (pending_login.until_ms - self._server.clock_ms()) / 1_000
+        age_s_max = 0 if attempt.prompt else int(attempt.max_age)
+        if user.authentication_age_s > age_s_max + login_duration_s + AGE_TOLERANCE_S:
+            raise Refused(
+                "smart.login_failed",
+                "the provider did not ask for the credentials again: "
+                f"the user last authenticated {user.authentication_age_s:.0f} seconds ago",
+            )
+
     def _request(self, parameters: dict[str, str]) -> Request:
         return Request("GET", f"{self._server.place.issuer}/authorize", {}, parameters)
 
@@ -214,11 +238,15 @@ class Logins:
         needs_patient = scopes.LAUNCH_PATIENT in granted_scopes.plain or granted_scopes.has_context(
             scopes.PATIENT
         )
+        # Staff share their screens, and the provider's session outlives the portal's lock.
+        must_authenticate = (
+            request.client.client_id == PORTAL or "login" in parameters.get("prompt", "").split()
+        )
         return _Pending(
             parameters=request.form,
             browser=browser_cookie,
             attempt=Attempt(
-                prompt="login" if "login" in parameters.get("prompt", "").split() else "",
+                prompt="login" if must_authenticate else "",
                 max_age=parameters.get("max_age", ""),
             ),
             until_ms=self._server.clock_ms() + LOGIN_S * 1_000,

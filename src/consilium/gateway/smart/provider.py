@@ -54,7 +54,8 @@ LOGOUT_S: Final = 300
 class AuthenticatedUser(NamedTuple):
     """An authenticated user. `login` and `browser` are the provider's `sub` and `sid`, used to match a logout.
 
-    `authenticated_s` is the provider's `auth_time`, or 0 if it sent none. Only the demo login has no `issuer`.
+    `authenticated_s` is the provider's `auth_time`, or 0 if it sent none. `authentication_age_s` is the time since
+    then, or 0 if it is unknown. Only the demo login has no `issuer`.
     """
 
     subject: str
@@ -64,6 +65,7 @@ class AuthenticatedUser(NamedTuple):
     authenticated_s: int = 0
     issuer: str = ""
     birthdate: str = ""
+    authentication_age_s: float = 0
 
 
 class LogoutEvent(NamedTuple):
@@ -177,9 +179,18 @@ class OpenIdProvider:
         if not provider_subject:
             raise Refused("smart.login_failed", "the id token is invalid: sub must be a text")
         authenticated_s = int(claims.get("auth_time") or 0)
+        # The token's time of issue comes from the same clock as `auth_time`, but some providers backdate it.
+        provider_now_s = max(claims["iat"], wall_s() - LEEWAY_S)
         birthdate = _text(claims.get("birthdate")) if "birthdate" in self._required_claims else ""
         return AuthenticatedUser(
-            subject, name, provider_subject, provider_session_id, authenticated_s, self._issuer, birthdate
+            subject,
+            name,
+            provider_subject,
+            provider_session_id,
+            authenticated_s,
+            self._issuer,
+            birthdate,
+            provider_now_s - authenticated_s if authenticated_s else 0,
         )
 
     async def validate_logout(self, token: str) -> LogoutEvent:

@@ -127,6 +127,22 @@ class Provider:
         return web.json_response({"access_token": "a", "token_type": "Bearer", "id_token": id_token})
 
 
+@dataclass
+class SingleSignOnProvider(Provider):
+    """A provider that keeps the session of the last user who authenticated, unless a request has `prompt=login`.
+
+    `subject` is the person at the keyboard, and `authentications` lists everyone who had to give credentials.
+    """
+
+    authentications: list[str] = field(default_factory=list)
+
+    async def _authorize(self, request: web.Request) -> web.Response:
+        if not self.authentications or request.query.get("prompt") == "login":
+            self.authentications.append(self.subject)
+            self.claims = {"sub": self.subject, "auth_time": int(time.time())}
+        return await super()._authorize(request)
+
+
 class Imported:
     """Whom the hospital imported: number 12 is `petra`, who is enrolled where a test does so."""
 

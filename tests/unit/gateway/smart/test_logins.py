@@ -374,7 +374,9 @@ async def test_the_provider_decides_when_the_user_last_authenticated(north) -> N
     assert (await north.authorize(max_age="0")).error == "access_denied"
     assert (await north.authorize(max_age="soon")).error == "invalid_request"
     north.provider.claims = {"auth_time": 1_000}
-    assert (await claims(prompt="consent login", max_age="0"))["auth_time"] == 1_000
+    assert (await claims())["auth_time"] == 1_000
+    north.provider.claims = {"auth_time": (now_s := int(time.time()))}
+    assert (await claims(prompt="consent login", max_age="0"))["auth_time"] == now_s
     forwarded = north.provider.last_request
     assert (forwarded["prompt"], forwarded["max_age"]) == ("login", "0")
 
