@@ -33,11 +33,12 @@ export async function grant(session, { compartments, transferable = false, ...wh
 
 /**
  * Let somebody read nothing, or nothing of these compartments, whatever else would let them. As `grant`.
+ * Without `purposes`, the denial covers every purpose.
  * @param {import("./session.js").Session} session
- * @param {{grantee: string, purposes: string[], from?: number, until?: number | bigint, compartments?: string[] | "everything", patient?: string}} what
+ * @param {{grantee: string, purposes?: string[] | null, from?: number, until?: number | bigint, compartments?: string[] | "everything", patient?: string}} what
  */
-export const deny = (session, { compartments = EVERYTHING, ...what }) =>
-  decide(session, { ...what, effect: "deny", compartments }, false);
+export const deny = (session, { compartments = EVERYTHING, purposes = null, ...what }) =>
+  decide(session, { ...what, effect: "deny", purposes, compartments }, false);
 
 /** End a consent: from that block on nothing is decided, and nothing released, on its ground. @param {string} consent */
 export const revoke = (session, consent) => session.act("consent.revoke", { consent });

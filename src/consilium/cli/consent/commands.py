@@ -49,6 +49,10 @@ def _parse_end(text: str) -> int:
     return consenting.FOREVER if text.startswith("9999-") else time_from_now(text)
 
 
+def _describe_purposes(purposes: Sequence[str] | None) -> str:
+    return ", ".join(purposes) if purposes else "every purpose"
+
+
 def _describe_end(time_ms: int) -> str:
     return "it is revoked" if time_ms >= WITHOUT_END_MS else when(time_ms)
 
@@ -116,7 +120,7 @@ async def grant(
             "--purpose",
             "An HL7 PurposeOfUse code. Repeatable.",
             parser=purpose_code,
-            show_default="TREAT",
+            show_default="TREAT; with --deny every purpose",
         ),
     ] = None,
     begin: Annotated[
@@ -141,7 +145,7 @@ async def grant(
 
     The patient's wallet signs the consent. The command describes it in a sentence before signing.
     """
-    purposes = purposes or ["TREAT"]
+    purposes = purposes or (None if deny else ["TREAT"])
     effect: Effect = "deny" if deny else "permit"
     compartments: Sequence[bytes] | Literal["everything"] = consenting.EVERYTHING
     class_map = ClassMap(1, session.chain_id, session.identity, ())
@@ -191,7 +195,7 @@ async def grant(
             "consent": consent_id.hex(),
             "patient": session.identity.hex(),
             "grantee": grantee.hex(),
-            "purposes": purposes,
+            "purposes": purposes or [],
             "effect": effect,
             "classes": category_names,
             "says": description,
@@ -202,8 +206,8 @@ async def grant(
             "linked": linked_results,
             "undelivered": undelivered,
         },
-        f"consent {consent_id.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_describe_end(until)}, "
-        f"records: {', '.join(category_names)}",
+        f"consent {consent_id.hex()}: {effect} {grantee.hex()} for {_describe_purposes(purposes)} "
+        f"until {_describe_end(until)}, records: {', '.join(category_names)}",
     )
 
 
@@ -263,7 +267,7 @@ async def list_(session: Session, subject: Annotated[bytes, Made(_subject)]) -> 
             consent.consent.hex(),
             consent.effect,
             consent.grantee.hex() if consent.grantee is not None else "anybody",
-            ", ".join(consent.purposes),
+            _describe_purposes(consent.purposes),
             when(consent.not_before_ms),
             _describe_end(consent.not_after_ms),
             consent.standing(time_ms),

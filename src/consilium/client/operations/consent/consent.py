@@ -36,7 +36,7 @@ EVERYTHING: Final = "everything"
 async def grant(
     session: Session,
     grantee: bytes,
-    purposes: Sequence[str],
+    purposes: Sequence[str] | None = None,
     *,
     not_before_ms: int = 0,
     not_after_ms: int,
@@ -49,7 +49,7 @@ async def grant(
     Args:
         session: The patient's session.
         grantee: The id of the identity or team that the consent concerns.
-        purposes: The purpose of use codes.
+        purposes: The purpose of use codes. A permit needs at least one. With None, a denial covers every purpose.
         not_before_ms: The inclusive start in block time. The default is immediately.
         not_after_ms: The exclusive end in block time, or `FOREVER`.
         compartments: The compartments, or EVERYTHING. By default a permit covers only the general category and a
@@ -69,7 +69,7 @@ async def grant(
         depth=0,
         effect=effect,
         actors=[grantee],
-        purposes=list(purposes),
+        purposes=None if purposes is None else list(purposes),
         compartments=None if compartments is None or compartments == EVERYTHING else list(compartments),
         not_before=not_before_ms,
         not_after=not_after_ms,

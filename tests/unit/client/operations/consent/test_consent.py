@@ -84,6 +84,16 @@ async def test_by_default_a_permit_covers_the_general_category_and_a_denial_cove
     assert [await decided(care, compartment=one) for one in (general, sensitive)] == [False, False]
 
 
+async def test_a_denial_without_purposes_covers_every_purpose(care: MemoryNetwork) -> None:
+    purposes, south = ("TREAT", "HOPERAT", "HRESCH"), care.south.identity
+    with pytest.raises(Refused, match=r"consent\.purpose_missing"):
+        await consenting.grant(care.patient, south, not_after_ms=consenting.FOREVER)
+    await consenting.grant(care.patient, south, purposes, not_after_ms=consenting.FOREVER)
+    assert [await decided(care, purpose) for purpose in purposes] == [True] * 3
+    await consenting.grant(care.patient, south, not_after_ms=consenting.FOREVER, effect="deny")
+    assert [await decided(care, purpose) for purpose in purposes] == [False] * 3
+
+
 async def test_a_delegated_consent_has_the_scope_of_its_parent(care: MemoryNetwork) -> None:
     start, end = period(care)
     given, _ = await consenting.grant(
