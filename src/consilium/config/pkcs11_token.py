@@ -14,11 +14,13 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from consilium.config.layout import PIN_REFUSED_FILE
 from consilium.ledger.crypto import KEY_BYTES, Digest, verify
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_secret
+from consilium.runtime.files import exclusive_folder_lock, read_secret, sync_folder
 from consilium.runtime.hardening import PIN_VARIABLE
 
 if TYPE_CHECKING:
@@ -36,40 +38,79 @@ _LOGIN: Final = threading.Lock()
 def token_passphrase(config: Config, *, create: bool = False) -> str:
     """Return the passphrase that the configured token's key yields. With `create`, generate a missing key. This blocks.
 
+    A token locks itself after a few wrong PINs, and Compose and Kubernetes restart a process whatever its exit status.
+    The first refusal therefore leaves a file in the folder, and no process tries a PIN while that file exists.
+
     Raises:
-        Refused: `wallet.no_token` or `config.*`.
+        Refused: `wallet.pin_refused`, `wallet.no_token` or `config.*`.
     """
     section = config.custodian
     pin = read_secret(config.folder / section.pkcs11_pin_file) if section.pkcs11_pin_file else _pin_variable()
-    with _session(
-        section.pkcs11_module, section.pkcs11_token, section.pkcs11_key, pin, writable=create
-    ) as session:
-        from pkcs11 import Mechanism
+    login = partial(_session, section.pkcs11_module, section.pkcs11_token, section.pkcs11_key, pin)
+    marker_path = config.folder / PIN_REFUSED_FILE
+    with exclusive_folder_lock(config.folder):  # A node and its gateway start at the same time.
+        if marker_path.exists():
+            raise Refused(
+                "wallet.pin_refused",
+                f"token `{section.pkcs11_token}` refused a PIN earlier; correct the PIN, and delete {marker_path}",
+            )
+        with login(writable=create, marker_path=marker_path) as session:
+            from pkcs11 import Mechanism
 
-        key = _key(session, section.pkcs11_key, create=create)
-        return bytes(key.sign(MESSAGE, mechanism=Mechanism.SHA256_HMAC)).hex()
+            key = _key(session, section.pkcs11_key, create=create)
+            return bytes(key.sign(MESSAGE, mechanism=Mechanism.SHA256_HMAC)).hex()
 
 
 @contextmanager
-def _session(module: str, token: str, label: str, pin: str, *, writable: bool) -> Iterator[Any]:
-    """Log in to a token, and report its errors as Refused `wallet.no_token`."""
+def _session(
+    module: str, token: str, label: str, pin: str, *, writable: bool, marker_path: Path | None = None
+) -> Iterator[Any]:
+    """Log in to a token, and report its errors as Refused `wallet.no_token`.
+
+    A login with `marker_path` may be unattended. It never uses the token's last attempt, because processes on other
+    machines do not see the file. If the token refuses the PIN, it creates that file and raises `wallet.pin_refused`.
+    """
     try:
         import pkcs11
     except ImportError:
         raise Refused("wallet.no_token", "the library is missing; install `consilium[pkcs11]`") from None
     # A process can initialise a library only once, so all paths to it must have one spelling.
     library = os.path.realpath(module) if "/" in module else module
+    pin_errors = (
+        pkcs11.PinIncorrect,
+        pkcs11.PinInvalid,
+        pkcs11.PinLenRange,
+        pkcs11.PinExpired,
+        pkcs11.PinLocked,
+    )
     try:
-        with (
-            _LOGIN,
-            pkcs11.lib(library).get_token(token_label=token).open(user_pin=pin, rw=writable) as session,
-        ):
-            yield session
+        with _LOGIN:
+            device = pkcs11.lib(library).get_token(token_label=token)
+            if marker_path is not None and device.flags & pkcs11.TokenFlag.USER_PIN_FINAL_TRY:
+                raise Refused(
+                    "wallet.no_token",
+                    f"one more wrong PIN would lock token `{token}`; log in with its own tool to reset the count",
+                )
+            with device.open(user_pin=pin, rw=writable) as session:
+                yield session
     except (pkcs11.PKCS11Error, RuntimeError, OSError) as error:
         key_description = f"key `{label}` of token `{token}` in {module}"
-        raise Refused(
-            "wallet.no_token", f"{key_description}: {type(error).__name__} {error}".strip()
-        ) from None
+        detail = f"{key_description}: {type(error).__name__} {error}".strip()
+        if marker_path is not None and isinstance(error, pin_errors):
+            raise Refused("wallet.pin_refused", f"{detail}; {_remember_refusal(marker_path)}") from None
+        raise Refused("wallet.no_token", detail) from None
+
+
+def _remember_refusal(marker_path: Path) -> str:
+    """Create the file that prevents further logins, and return the operator's next step."""
+    try:
+        marker_path.touch()
+        sync_folder(marker_path.parent)
+    except OSError as error:
+        return (
+            f"correct the PIN before any restart, because {marker_path} cannot be written: {error.strerror}"
+        )
+    return f"correct the PIN, and delete {marker_path}"
 
 
 def _pin_variable() -> str:

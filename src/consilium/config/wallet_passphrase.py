@@ -32,7 +32,7 @@ def wallet_passphrase(config: Config, prompt: Callable[[], str] | None = None) -
         prompt: Prompts the user. It is called only if the configuration and the environment provide no passphrase.
 
     Raises:
-        Refused: `config.*`, `wallet.no_token` or `wallet.command_failed`.
+        Refused: `config.*`, `wallet.no_token`, `wallet.pin_refused` or `wallet.command_failed`.
     """
     section = config.custodian
     if section.pkcs11_module:

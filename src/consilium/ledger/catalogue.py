@@ -1428,6 +1428,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the `pkcs11_` settings in [custodian], the PIN, and that the token is connected. Then restart "
             "the process.",
         ),
+        "wallet.pin_refused": _entry(
+            "The PKCS#11 token refused its PIN. Consilium does not try again, because the token would lock itself.",
+            "Correct the PIN, delete the file `pin-refused` in the node's or gateway's folder, and start the "
+            "process again.",
+        ),
         "wallet.not_taken": _entry(
             "The node still signs with its institution's old key, although the wallet file has a new one.",
             "See `failing` in `consilium node status` for the reason. Fix it and run the command again; it "

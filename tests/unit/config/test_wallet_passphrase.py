@@ -143,10 +143,13 @@ def test_a_copied_wallet_does_not_open_without_the_pkcs11_token(folder, tmp_path
     assert run(own, "database", "check", folder).returncode == 0
     show = ["keys", "show", folder / "institution.wallet"]
     assert "identity" in json.loads(run(own, *show).stdout)
-    for environment, problem in (
-        (other, "NoSuchKey"),
-        ({**own, "CONSILIUM_PKCS11_PIN": "000000"}, "PinIncorrect"),
+    for environment, code, problem in (
+        (other, "wallet.no_token", "NoSuchKey"),
+        ({**own, "CONSILIUM_PKCS11_PIN": "000000"}, "wallet.pin_refused", "PinIncorrect"),
     ):
         refused = run(environment, *show)
-        assert "wallet.no_token" in refused.stdout
+        assert code in refused.stdout
         assert problem in refused.stdout
+    assert "refused a PIN earlier" in run(own, *show).stdout
+    (folder / "pin-refused").unlink()
+    assert run(own, *show).returncode == 0

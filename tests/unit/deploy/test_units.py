@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from consilium.appkit.cli.output import exit_status
 from consilium.node.app.process import HALTED_STATUS
 from tests.support.deployed import DEPLOY, parse_command, program, strict_problems
 
@@ -20,6 +21,11 @@ EXPOSED_MAX = 2.0
 
 def _values(unit: Path, key: str) -> list[str]:
     return re.findall(rf"^{key}=(.*)$", unit.read_text("utf-8"), re.M)
+
+
+def _final_statuses(name: str) -> set[int]:
+    (statuses,) = _values(DEPLOY / "systemd" / f"{name}.service", "RestartPreventExitStatus")
+    return {int(status) for status in statuses.split()}
 
 
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
@@ -51,8 +57,15 @@ def test_the_node_and_the_backup_may_write_to_the_same_target() -> None:
 
 
 def test_systemd_does_not_restart_a_node_that_halted_as_inconsistent() -> None:
-    (status,) = _values(DEPLOY / "systemd" / "consilium.service", "RestartPreventExitStatus")
-    assert int(status) == HALTED_STATUS
+    assert _final_statuses("consilium") == {HALTED_STATUS, exit_status("wallet.pin_refused")}
+
+
+@pytest.mark.parametrize("name", ["consilium", "consilium-fhir", "consilium-follow"])
+def test_systemd_restarts_after_a_missing_token_but_not_after_a_refused_pin(name: str) -> None:
+    assert exit_status("wallet.pin_refused") in _final_statuses(name)
+    assert _values(DEPLOY / "systemd" / f"{name}.service", "Restart") == ["on-failure"]
+    for code in ("wallet.no_token", "wallet.command_failed", "database.unreachable"):
+        assert exit_status(code) not in _final_statuses(name)
 
 
 @pytest.mark.integration

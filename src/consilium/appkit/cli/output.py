@@ -54,6 +54,8 @@ class ExitStatus(IntEnum):
     """No node responded, or the transaction did not commit in time. A retry may succeed."""
     INTERNAL = 4
     """A bug, or a node whose responses are inconsistent."""
+    PIN_REFUSED = 5
+    """A hardware token refused its PIN. A retry could lock the token."""
     INTERRUPTED = 130
     """The user pressed Ctrl-C."""
 
@@ -115,6 +117,8 @@ def exit_status(code: str) -> ExitStatus:
     """Return the exit status for an error code."""
     if code in UNREACHABLE_CODES:
         return ExitStatus.UNREACHABLE
+    if code == "wallet.pin_refused":
+        return ExitStatus.PIN_REFUSED
     if code in INTERNAL_CODES:
         return ExitStatus.INTERNAL
     if code in INPUT_CODES or (code not in REFUSED_CODES and code.partition(".")[0] in INPUT_GROUPS):

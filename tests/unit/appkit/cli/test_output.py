@@ -61,7 +61,7 @@ def test_an_error_sets_its_exit_status_and_prints_its_remedy(
 
 @for_each("code", sorted(load_all()))
 def test_every_error_code_has_a_nonzero_exit_status(code: str) -> None:
-    assert exit_status(code) in (1, 2, 3, 4)
+    assert exit_status(code) in ((5,) if code == "wallet.pin_refused" else (1, 2, 3, 4))
 
 
 def test_an_error_without_a_detail_prints_its_cause(capsys: pytest.CaptureFixture[str]) -> None:
