@@ -12,13 +12,13 @@ import pytest
 
 from consilium.config.loader import load_config, write_config
 from consilium.config.strict import gateway_problems, node_problems
+from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES
 from tests.support.deployed import DEPLOY
 from tests.support.servers.kubernetes import control_plane
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(600)]
 
 CHART = DEPLOY / "helm" / "consilium"
-RELEASED_COMMIT = "ac0df590"
 KINDS = "statefulsets,deployments,cronjobs,services,poddisruptionbudgets,pods"
 GATEWAY = {"enabled": True, "url": "https://fhir.st-anna.example/fhir"}
 PLACEMENT = {
@@ -176,13 +176,15 @@ def test_the_environment_keeps_numbers_and_lists_and_overrides_the_charts_variab
     assert (config.custodian.repair, config.rpc.portal_host) == (False, "0.0.0.0")
 
 
-def test_the_released_chart_can_be_upgraded(release, tmp_path):
-    archive = subprocess.check_output(["git", "archive", f"{RELEASED_COMMIT}:deploy/helm"], cwd=DEPLOY.parent)
+@pytest.mark.parametrize("commit", RECENT_RELEASES)
+def test_the_released_chart_can_be_upgraded(release, commit, tmp_path):
+    archive = subprocess.check_output(["git", "archive", f"{commit}:deploy/helm"], cwd=DEPLOY.parent)
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
     release.kubectl("delete", "quota", "quota")  # The released chart's init container requests no resources.
     release.deploy({}, tmp_path / "consilium")
     release.pods("consilium")
     release.deploy({"image": {"tag": "next"}})
     # The StatefulSet keeps its old policy, under which it does not replace a pod that is not ready.
-    release.kubectl("delete", "pod", "st-anna-0")
-    release.pods("consilium", image=":next")
+    release.kubectl("delete", "pod", "st-anna-0", "--ignore-not-found")
+    (pod,) = release.pods("consilium", image=":next")
+    assert config_of(pod["containers"][0], tmp_path).node.strict is (commit == PREVIOUS_RELEASE)

@@ -1,4 +1,4 @@
-"""Other programs to try beside this one: the first release, and this one with another application in it.
+"""Other programs to try beside this one: the earlier releases, and this one with another application in it.
 
 The other application is `applications/recovery`, copied as a folder and renamed. Everything else is linked, so no
 shared file is touched: the copy works because nothing else names an application.
@@ -21,6 +21,10 @@ from scripts.tooling.distribution.archives import unpack
 
 PROJECT = Path(__file__).resolve().parents[2]
 RELEASED = "499cb9f"
+PREVIOUS_RELEASE = "bd44bff5d"
+"""The commit of version 0.4.0."""
+RECENT_RELEASES = ("ac0df590", PREVIOUS_RELEASE)
+"""The releases that have a Helm chart and an institution's database."""
 RELEASE_CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "consilium" / "unpacked-releases"
 )

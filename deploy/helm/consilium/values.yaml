@@ -7,7 +7,9 @@ image:
 pullSecrets: []
 
 # Strict mode (docs/guides/operators/strict-mode.md). Without rpc.tlsSecret, the RPC then stays inside the node's pod.
-strict: true
+# Empty: a new installation is strict, and `helm upgrade` keeps the installation's mode. A tool that only renders the chart,
+# such as `helm template` or Argo CD, cannot see the installation, so set true or false there.
+strict:
 
 # The volume for the node's folder and keys. If it is lost, so are the institution's key shares, so keep backups.
 # An upgrade cannot change these two values. To grow the volume, edit its PersistentVolumeClaim, which `helm uninstall` keeps.

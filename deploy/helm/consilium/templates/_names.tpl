@@ -36,9 +36,36 @@ securityContext:
 {{- concat (list $name $here (printf "%s.svc" $here) (printf "%s.svc.cluster.local" $here)) .Values.rpc.hosts | join "," }}
 {{- end }}
 
+{{/*
+"true" in strict mode. Without the value `strict`, an existing installation keeps its mode. Charts before 0.5.0 did not
+annotate the StatefulSet, so their mode shows only in the node's variables.
+*/}}
+{{- define "consilium.strict" -}}
+{{- if not (kindIs "invalid" .Values.strict) }}
+{{- if .Values.strict }}true{{ end }}
+{{- else }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $annotation := dig "metadata" "annotations" "consilium/strict" "" $installed }}
+{{- if $annotation }}
+{{- if eq $annotation "true" }}true{{ end }}
+{{- else if $installed }}
+{{- range (first $installed.spec.template.spec.containers).env }}
+{{- if eq .name "CONSILIUM_NODE_STRICT" }}true{{ end }}
+{{- end }}
+{{- else if .Release.IsUpgrade }}
+{{- fail "The chart cannot see whether this installation runs in strict mode. Set `strict: true` if it does, and `strict: false` if it does not or if it runs 0.3.0." }}
+{{- else }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The end of each message about a value that strict mode needs. */}}
+{{- define "consilium.strictAdvice" -}}
+Set it, or set `strict: false` to keep the mode of an installation that is not strict.
+{{- end }}
+
 {{/* "true" if other pods can call the RPC. Strict mode allows that only over TLS. */}}
 {{- define "consilium.exposesRpc" -}}
-{{- if or .Values.rpc.tlsSecret (not .Values.strict) }}true{{ end }}
+{{- if or .Values.rpc.tlsSecret (not (include "consilium.strict" .)) }}true{{ end }}
 {{- end }}
 
 {{/* The port and scheme of the node's probes. The portal listener answers them too. */}}
@@ -67,7 +94,7 @@ port: {{ if include "consilium.exposesRpc" . }}rpc{{ else }}portal{{ end }}{{ if
 
 {{/* The settings that the node's pod and the separate gateways have in common. */}}
 {{- define "consilium.sharedEnvironment" }}
-{{- if .Values.strict }}
+{{- if include "consilium.strict" . }}
 - { name: CONSILIUM_NODE_STRICT, value: "true" }
 - { name: CONSILIUM_GATEWAY_DENY_UNASSIGNED, value: "true" }
 {{- end }}
@@ -79,8 +106,8 @@ port: {{ if include "consilium.exposesRpc" . }}rpc{{ else }}portal{{ end }}{{ if
   valueFrom: { secretKeyRef: { name: {{ . | quote }}, key: password } }
 {{- end }}
 {{- if .Values.fhir.enabled }}
-{{- if .Values.strict }}
-{{- $_ := required "strict mode needs fhir.url, the https address of the gateway's Ingress" .Values.fhir.url }}
+{{- if include "consilium.strict" . }}
+{{- $_ := required (print "strict mode needs fhir.url, the https address of the gateway's Ingress. " (include "consilium.strictAdvice" .)) .Values.fhir.url }}
 {{- end }}
 - { name: CONSILIUM_GATEWAY_HOST, value: "::" }
 - { name: CONSILIUM_GATEWAY_PORT, value: "7300" }

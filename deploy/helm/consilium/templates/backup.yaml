@@ -1,5 +1,5 @@
 {{- if .Values.backup.tokenSecret }}
-{{- $_ := required "backup.tokenSecret needs rpc.tlsSecret in strict mode" (include "consilium.exposesRpc" .) }}
+{{- $_ := required (print "backup.tokenSecret needs rpc.tlsSecret in strict mode. " (include "consilium.strictAdvice" .)) (include "consilium.exposesRpc" .) }}
 # The node takes the backup itself, so this job needs only its RPC token and not its volume.
 apiVersion: batch/v1
 kind: CronJob

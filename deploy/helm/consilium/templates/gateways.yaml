@@ -1,7 +1,7 @@
 {{- if and .Values.fhir.enabled .Values.fhir.replicas }}
 {{- $_ := required "fhir.replicas needs database.url, because the gateways share PostgreSQL" .Values.database.url }}
 {{- $_ := required "fhir.replicas needs fhir.url, because all gateways must publish one address" .Values.fhir.url }}
-{{- $_ := required "fhir.replicas needs rpc.tlsSecret in strict mode" (include "consilium.exposesRpc" .) }}
+{{- $_ := required (print "fhir.replicas needs rpc.tlsSecret in strict mode. " (include "consilium.strictAdvice" .)) (include "consilium.exposesRpc" .) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -3,6 +3,8 @@ kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "consilium.labels" . | nindent 4 }}
+  annotations:
+    consilium/strict: {{ include "consilium.strict" . | default "false" | quote }}
 spec:
   # Never increase this: two nodes with one key cast conflicting votes, and the network removes them.
   replicas: 1
@@ -42,6 +44,10 @@ spec:
               trap 'exit 1' TERM
               until test -e /var/lib/consilium/may-start; do
                 echo "waits for /var/lib/consilium/may-start: helm get notes {{ .Release.Name }}"
+                sleep 10 & wait $!
+              done
+              while test -e /var/lib/consilium/node/pin-refused; do
+                echo "The token refused its PIN. Correct the PIN, and delete /var/lib/consilium/node/pin-refused in this container."
                 sleep 10 & wait $!
               done
           env: {{- include "consilium.variables" (list . "consilium.environment") | nindent 12 }}

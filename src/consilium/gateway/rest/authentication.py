@@ -11,11 +11,12 @@ from typing import Any, Final, Protocol
 from aiohttp import hdrs, web
 
 from consilium.appkit.policy.access import DENIED
-from consilium.appkit.policy.operations import ACTIONS
+from consilium.appkit.policy.operations import ACTIONS, OperationClass
 from consilium.appkit.policy.roles import ANY
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, REASON_HEADER, for_purpose
 from consilium.gateway.core.requester import PORTAL, FhirRequester
+from consilium.gateway.gate.role_limits import limited_to
 from consilium.gateway.rest.addresses import ROOT
 from consilium.gateway.rest.enforcement import ADMITTED, GATE, is_read
 from consilium.gateway.rest.patient_app_routes import require_patient_app_route
@@ -25,6 +26,7 @@ from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
 TOKEN_CHARS_MAX: Final = 8_192
+AUDIT_PURPOSE: Final = "HOPERAT"
 
 
 class TokenResolver(Protocol):
@@ -87,12 +89,25 @@ async def apply_roles(
         application=application,
         needs_licence=operation_class is None or operation_class in ACTIONS,
     )
+    if operation_class == OperationClass.AUDIT and not keeps_purpose:
+        requester = _as_auditor(requester)
     request_facts.report(requester=requester)
     if operation_class is None and not requester.access.is_unlimited:
         raise Refused(DENIED, "this route has no class of operation, so no role allows it")
     if operation_class is not None and not application:  # An application's permissions decide instead.
         requester.access.require(operation_class)
     return requester
+
+
+def _as_auditor(requester: FhirRequester) -> FhirRequester:
+    """Change the purpose to operations if a role allows an audit only for that purpose.
+
+    An audit opens no chart, so a privacy officer may use an application that is registered only for treatment.
+    """
+    access = requester.access.for_purpose(AUDIT_PURPOSE)
+    if requester.access.allows(OperationClass.AUDIT) or not access.allows(OperationClass.AUDIT):
+        return requester
+    return limited_to(replace(requester, purpose=AUDIT_PURPOSE), access)
 
 
 def bearer(request: web.Request) -> str:

@@ -1,0 +1,154 @@
+"""An upgrade with a released chart's values keeps the installation's mode, or fails before it changes anything."""
+
+import asyncio
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+from aiohttp import web
+
+from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES, released
+from tests.support.deployed import DEPLOY, program
+from tests.unit.gateway.smart.hospital import serving
+
+pytestmark = pytest.mark.integration
+
+CHART = DEPLOY / "helm" / "consilium"
+NOT_STRICT = {"fhir": {"enabled": True}, "backup": {"tokenSecret": "token"}}
+"""Values that strict mode rejects."""
+SEPARATE_GATEWAYS = {
+    "fhir": {"enabled": True, "url": "https://fhir.st-anna.example/fhir", "replicas": 2},
+    "database": {"url": "postgresql://consilium@db.example/consilium"},
+}
+INSTALLATIONS = [
+    ("ac0df590", {}),
+    ("ac0df590", NOT_STRICT),
+    ("ac0df590", SEPARATE_GATEWAYS),
+    (PREVIOUS_RELEASE, {}),
+    (PREVIOUS_RELEASE, {**NOT_STRICT, "strict": False}),
+    (PREVIOUS_RELEASE, {**SEPARATE_GATEWAYS, "rpc": {"tlsSecret": "certificate"}}),
+    (PREVIOUS_RELEASE, {"environment": {"CONSILIUM_NODE_STRICT": False}}),
+]
+KINDS = {
+    "v1": ["Service"],
+    "apps/v1": ["StatefulSet", "Deployment"],
+    "batch/v1": ["CronJob"],
+    "policy/v1": ["PodDisruptionBudget"],
+}
+
+
+def discovery_documents():
+    """Return the responses, by path, from which Helm learns an API server's kinds of object."""
+    groups = [
+        {"name": version.removesuffix("/v1"), "versions": [{"groupVersion": version, "version": "v1"}]}
+        for version in KINDS
+        if version != "v1"
+    ]
+    documents = {
+        "/version": {"major": "1", "minor": "33", "gitVersion": "v1.33.0"},
+        "/api": {"kind": "APIVersions", "versions": ["v1"]},
+        "/apis": {"kind": "APIGroupList", "groups": groups},
+    }
+    for version, kinds in KINDS.items():
+        resources = [
+            {"name": f"{kind.lower()}s", "kind": kind, "namespaced": True, "verbs": ["get"]} for kind in kinds
+        ]
+        path = "/api/v1" if version == "v1" else f"/apis/{version}"
+        documents[path] = {"kind": "APIResourceList", "groupVersion": version, "resources": resources}
+    return documents
+
+
+def chart_of(commit):
+    return released(commit).parent / "deploy" / "helm" / "consilium"
+
+
+@pytest.fixture
+def render(tmp_path):
+    """Return a function that renders a chart without the user's own clusters, and indexes its objects."""
+
+    def render(chart: Path, values, *options):
+        process = subprocess.run(
+            [program("helm"), "template", "st-anna", str(chart), "-f", "-", *options],
+            input=json.dumps(values),
+            env={"HOME": str(tmp_path), "KUBECONFIG": str(tmp_path / "kubeconfig")},
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+        assert process.returncode == 0, process.stderr
+        objects = filter(None, yaml.safe_load_all(process.stdout))
+        return {(item["kind"], item["metadata"]["name"]): item for item in objects}
+
+    return render
+
+
+@pytest.fixture
+def upgrade(render):
+    """Return a function that renders an upgrade against a stand-in API server, which has the installed StatefulSet."""
+
+    async def upgrade(installed_objects, values):
+        documents = {
+            **discovery_documents(),
+            "/apis/apps/v1/namespaces/default/statefulsets/st-anna": installed_objects[
+                "StatefulSet", "st-anna"
+            ],
+        }
+
+        async def respond(request):
+            return web.json_response(documents[request.path])
+
+        async with serving([web.get(path, respond) for path in documents]) as url:
+            options = (
+                "--is-upgrade",
+                "--dry-run=server",
+                "--disable-openapi-validation",
+                "--kube-apiserver",
+                url,
+            )
+            return await asyncio.to_thread(render, CHART, values, *options)
+
+    return upgrade
+
+
+def variables_of(objects):
+    """Return the environment of every long-running container."""
+    return {
+        (name, container["name"]): {variable["name"]: variable.get("value") for variable in container["env"]}
+        for (kind, name), item in objects.items()
+        if kind in ("StatefulSet", "Deployment")
+        for container in item["spec"]["template"]["spec"]["containers"]
+    }
+
+
+@pytest.mark.parametrize(("commit", "values"), INSTALLATIONS)
+async def test_an_upgrade_keeps_every_object_and_setting(commit, values, render, upgrade):
+    installed_objects = render(chart_of(commit), values)
+    upgraded_objects = await upgrade(installed_objects, values)
+    for objects in (upgraded_objects, await upgrade(upgraded_objects, values)):
+        assert objects.keys() >= installed_objects.keys()
+        assert variables_of(objects) == variables_of(installed_objects)
+
+
+@pytest.mark.parametrize("commit", RECENT_RELEASES)
+async def test_an_upgrade_with_a_copy_of_the_released_defaults_keeps_every_setting(commit, render, upgrade):
+    values = yaml.safe_load((chart_of(commit) / "values.yaml").read_text("utf-8"))
+    installed_objects = render(chart_of(commit), values)
+    assert variables_of(await upgrade(installed_objects, values)) == variables_of(installed_objects)
+
+
+async def test_an_explicit_mode_overrides_the_installed_one(render, upgrade):
+    objects = await upgrade(render(CHART, {"strict": False}), {"strict": True})
+    assert variables_of(objects)["st-anna", "node"]["CONSILIUM_NODE_STRICT"] == "true"
+
+
+@pytest.mark.parametrize(
+    ("values", "options"),
+    [({}, ["--is-upgrade"]), ({"fhir": {"enabled": True}}, []), (NOT_STRICT, []), (SEPARATE_GATEWAYS, [])],
+)
+def test_a_chart_that_cannot_see_the_installation_says_what_to_set(values, options, render):
+    with pytest.raises(AssertionError, match="`strict: false`"):
+        render(CHART, values, *options)
+    render(CHART, {**values, "strict": False}, *options)
