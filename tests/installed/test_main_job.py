@@ -1,0 +1,175 @@
+"""The installed wheel does the product's main job in strict mode, through documented commands and routes alone."""
+
+import asyncio
+import os
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.cluster.smart_login import log_in
+from tests.installed.inputs import generated_deliveries, public_deliveries
+from tests.installed.installation import PASSPHRASE, Terminal, install_wheel
+from tests.support.suites import PROJECT
+from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
+
+NODES = HOSPITAL, CLINIC, _, ISSUER = [f"network/node-{index}" for index in range(4)]
+STRICT_MODE = ("node.strict=true", "gateway.deny_unassigned=true", "node.time_zone=Europe/Berlin")
+TEST_LABORATORY = '\n[[intake.hl7_senders]]\napplication = "SomeSystem"\nprocessing_id = "T"\n'
+"""The public laboratory result is marked as a test message."""
+VISIBLE_WITHIN_S = 120
+POLL_S = 0.3
+
+
+@dataclass
+class Doctor:
+    """A licensed clinician who is logged in at her own institution's gateway."""
+
+    identity: str
+    http: aiohttp.ClientSession
+    fhir: str
+
+    async def get(self, path, **parameters):
+        async with self.http.get(f"{self.fhir}/{path}", params=parameters) as response:
+            return response.status, await response.json()
+
+    async def values(self, patient_id, loinc_code):
+        """Return the values of a patient's measurements that this doctor can read now."""
+        status, answer = await self.get("Observation", patient=patient_id, code=loinc_code, _count="500")
+        assert status in (200, 403, 404, 410), answer
+        resources = [entry["resource"] for entry in answer.get("entry", ())]
+        return [resource["valueQuantity"]["value"] for resource in resources if "valueQuantity" in resource]
+
+
+async def eventually(ask, condition=bool):
+    """Return the first answer that meets a condition. Each institution learns of a block at a slightly different time."""
+    deadline_s = asyncio.get_running_loop().time() + VISIBLE_WITHIN_S
+    while not condition(answer := await ask()):
+        assert asyncio.get_running_loop().time() < deadline_s, answer
+        await asyncio.sleep(POLL_S)
+    return answer
+
+
+async def create_network(terminal, provider, mllp_port):
+    await terminal.consilium("cluster create network")
+    login = (f"login.issuer={provider.issuer}", "login.client_id=consilium")
+    for index, node in enumerate(NODES):
+        await terminal.consilium(
+            f"backup init {node} --to backups-{index} --recovery-key recovery-{index}.key"
+        )
+        await terminal.consilium(f"node set {node}", *STRICT_MODE, *login, "gateway.port=0")
+    await terminal.consilium(f"node set {HOSPITAL} gateway.mllp_port={mllp_port}")
+    with (terminal.folder / HOSPITAL / "consilium.toml").open("a") as configuration:
+        configuration.write(TEST_LABORATORY)
+
+
+async def employ_doctor(terminal, stack, provider, node, name):
+    """Enrol and license a doctor, start her institution's gateway, and log her in to an application."""
+    identity = (await terminal.as_person(f"keys create --out {name}.wallet --role practitioner"))["identity"]
+    await terminal.as_person(f"keys enrol --node {node} --wallet {name}.wallet --role practitioner")
+    await terminal.consilium(f"gateway staff add {name} {identity} --node {node} --yes --name", f"Dr {name}")
+    await terminal.consilium(
+        f"gateway clients add growth --node {node} --name EHR --redirect {BACK} --scope user/*.cruds"
+    )
+    await terminal.consilium(f"credentials issue --node {ISSUER} --subject {identity} --until 1y --yes")
+    fhir = (await stack.enter_async_context(terminal.gateway(node)))["url"]
+    http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))
+    provider.subject = name
+    tokens = await log_in(http, fhir, "user/*.cruds")
+    http.headers.update({"Authorization": f"Bearer {tokens['access_token']}", "Access-Reason": "Follow-up"})
+    return Doctor(identity, http, fhir)
+
+
+async def receive(terminal, author, mllp_port, delivery):
+    """Send the files by the route that their format takes in a hospital, and return the patient's ID."""
+    for file in delivery.files:
+        if file.suffix == ".json":
+            headers = {"Content-Type": "application/fhir+json"}
+            async with author.http.post(author.fhir, data=file.read_bytes(), headers=headers) as response:
+                assert response.status == 200, await response.text()
+        elif file.suffix == ".hl7":
+            assert "MSA|AA" in await send_over_mllp(file.read_text("utf-8-sig"), mllp_port)
+        else:
+            await terminal.consilium(f"records import --node {HOSPITAL} --patients {HOSPITAL}/patients", file)
+    _, answer = await eventually(
+        lambda: author.get("Patient/$ihe-pix", sourceIdentifier=delivery.record_number),
+        lambda response: response[0] == 200,
+    )
+    (target,) = (part for part in answer["parameter"] if part["name"] == "targetId")
+    return target["valueReference"]["reference"].rpartition("/")[2]
+
+
+async def send_over_mllp(message, port):
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(b"\x0b" + message.replace("\n", "\r").encode() + b"\x1c\r")
+    reply = await asyncio.wait_for(reader.readuntil(b"\x1c\r"), VISIBLE_WITHIN_S)
+    writer.close()
+    await writer.wait_closed()
+    return reply.decode()
+
+
+async def share_and_erase(terminal, author, reader, patient_id, delivery):
+    def measurements(doctor):
+        return lambda: doctor.values(patient_id, delivery.loinc_code)
+
+    await eventually(measurements(author), lambda values: delivery.value in values)
+    assert await measurements(reader)() == []
+
+    wallet = f"--node {HOSPITAL} --wallet {patient_id}.wallet"
+    await terminal.consilium(
+        f"representation takeover --node {HOSPITAL} --wallet {HOSPITAL}/patients/{patient_id}",
+        *("--out", f"{patient_id}.wallet", "--new-passphrase-file", "passphrase"),
+    )
+    consent = await terminal.as_person(f"consent grant {wallet} --grantee node-1 --until 30d --yes")
+    await eventually(measurements(reader), lambda values: delivery.value in values)
+
+    await eventually(
+        lambda: terminal.as_person(f"access log {wallet} --patient {patient_id}"),
+        lambda log: any(entry["allow"] and entry["reader"] == reader.identity for entry in log),
+    )
+
+    await terminal.as_person(f"consent revoke {consent['consent']} {wallet}")
+    await eventually(measurements(reader), lambda values: values == [])
+    assert delivery.value in await measurements(author)()
+
+    erasure = await terminal.as_person(f"erasure request {wallet} --basis consent-withdrawn --yes")
+    await eventually(measurements(author), lambda values: values == [])
+
+    async def new_certificate():
+        (terminal.folder / "certificate").unlink(missing_ok=True)
+        return await terminal.consilium(
+            f"erasure certificate {erasure['erasure']} --node {HOSPITAL} --out certificate"
+        )
+
+    await eventually(new_certificate, lambda certificate: not certificate["missing"])
+    await terminal.consilium("erasure verify certificate --genesis network/genesis.json")
+
+
+async def test_a_patient_shares_revokes_and_erases_the_records_that_a_hospital_received(
+    tmp_path, reserved_port
+):
+    """Generated input always runs. Public input runs too if its folder is present."""
+    data = Path(os.environ.get("CONSILIUM_TEST_DATA") or PROJECT.parent / "shared" / "data")
+    deliveries = [*(public_deliveries(data) if data.is_dir() else ()), *generated_deliveries(tmp_path)]
+    terminal = Terminal(await asyncio.to_thread(install_wheel, tmp_path), tmp_path)
+    assert (await terminal.run("python", "-c", "import consilium; print(consilium.__file__)")).startswith(
+        str(tmp_path)
+    )
+    (tmp_path / "passphrase").touch(0o600)
+    (tmp_path / "passphrase").write_text(PASSPHRASE)
+    provider, mllp_port = Provider(), reserved_port()
+
+    async with AsyncExitStack() as stack:
+        provider.issuer = await stack.enter_async_context(serving(provider.routes()))
+        await create_network(terminal, provider, mllp_port)
+        stack.push_async_callback(terminal.consilium, "cluster stop network")
+        await terminal.consilium("cluster start network")
+        author = await employ_doctor(terminal, stack, provider, HOSPITAL, "kim")
+        reader = await employ_doctor(terminal, stack, provider, CLINIC, "lee")
+        for delivery in deliveries:
+            patient_id = await receive(terminal, author, mllp_port, delivery)
+            await share_and_erase(terminal, author, reader, patient_id, delivery)
