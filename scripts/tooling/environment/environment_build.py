@@ -26,7 +26,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
-DEVELOPMENT_LOCKS = ("requirements/dev.lock",)
+DEVELOPMENT_LOCKS = (os.environ.get("CONSILIUM_LOCK") or "requirements/dev.lock",)
+"""`scripts/test --newest` and `--lowest` name a lock of their own."""
 RUNTIME_LOCKS = ("requirements/run.lock", "requirements/build.lock")
 """The locks for running the product. The second is needed to install the project itself."""
 RUN_SUFFIX = "-run"
@@ -201,7 +202,7 @@ def _uv(python: Path, locks: Sequence[Path], requirements: Sequence[str]) -> boo
     command += ["--require-hashes", "--index-strategy", "unsafe-best-match", *requirements]
     if not sys.stderr.isatty():
         command.append("--quiet")
-    return subprocess.run(command, env=_settings_of_uv(python), check=False).returncode == 0
+    return subprocess.run(command, env=settings_of_uv(python), check=False).returncode == 0
 
 
 def _locked_lines(lock_text: str, package_name: str) -> str:
@@ -210,7 +211,7 @@ def _locked_lines(lock_text: str, package_name: str) -> str:
     return match[0] + "\n" if match else ""
 
 
-def _settings_of_uv(python: Path) -> dict[str, str]:
+def settings_of_uv(python: Path) -> dict[str, str]:
     """Return the environment with pip's index settings translated for uv. Existing uv settings take precedence."""
     command = [str(python), "-I", "-m", "pip", "config", "list"]
     pip_config = subprocess.run(command, capture_output=True, text=True, check=False).stdout

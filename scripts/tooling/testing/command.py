@@ -20,8 +20,9 @@ from pathlib import Path
 from scripts.tooling import ROOT
 
 TIERS_OF_FLAG = {
-    "--all": ("default", "integration", "safety"),
+    "--all": ("default", "integration", "extended", "safety"),
     "--integration": ("integration",),
+    "--extended": ("extended",),
     "--safety": ("safety",),
     "--soak": ("soak",),
 }
@@ -48,7 +49,7 @@ def main(arguments: list[str]) -> int:
         return _run_changed(tiers, *_split_revision(arguments))
     if _has_only_options(arguments):
         _compile_tests()
-        if "integration" in tiers:
+        if {"integration", "extended"} & {*tiers}:
             _install_conformance_tools()
     if len(tiers) > 1:
         return _run_tiers({tier: [] for tier in tiers}, arguments)
@@ -92,7 +93,7 @@ def _run_changed(tiers: list[str], revision: str, arguments: list[str]) -> int:
         return PASSED
     if not all(plan.values()):
         _compile_tests()
-    if plan.get("integration") == []:
+    if [] in (plan.get("integration"), plan.get("extended")):
         _install_conformance_tools()
     status = _run_tiers(plan, arguments)
     if status == NO_TESTS_COLLECTED and not arguments:

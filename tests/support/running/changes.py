@@ -16,7 +16,7 @@ from pathlib import Path
 from consilium.appkit import plugins
 
 PROJECT = Path(__file__).resolve().parents[3]
-DEFAULT, INTEGRATION, SAFETY = TIERS = ("default", "integration", "safety")
+DEFAULT, INTEGRATION, EXTENDED, SAFETY = TIERS = ("default", "integration", "extended", "safety")
 WHOLE_TIER = "."
 APPLICATIONS = "src/consilium/applications"
 PAGE_CHECKS = (
@@ -52,6 +52,10 @@ class Selection:
 
 def _in_all_tiers(*paths: str) -> tuple[tuple[str, str], ...]:
     return tuple((tier, path) for path in paths for tier in TIERS)
+
+
+def _in_integration_tiers(*paths: str) -> tuple[tuple[str, str], ...]:
+    return tuple((tier, path) for path in paths for tier in (INTEGRATION, EXTENDED))
 
 
 def _page(path: str) -> Selection:
@@ -93,7 +97,7 @@ def _application(path: str, name: str) -> Selection:
 def _kernel(path: str, package: str) -> Selection:
     return Selection(
         "the kernel: the default and safety tiers, and the integration tests of the changed package",
-        ((DEFAULT, WHOLE_TIER), (SAFETY, WHOLE_TIER), (INTEGRATION, f"tests/unit/{package}")),
+        ((DEFAULT, WHOLE_TIER), (SAFETY, WHOLE_TIER), *_in_integration_tiers(f"tests/unit/{package}")),
     )
 
 
@@ -108,7 +112,7 @@ def _package(path: str, package: str) -> Selection:
         f"the package {package}: the default tier, the package's integration tests, and at most its main cluster tests",
         (
             (DEFAULT, WHOLE_TIER),
-            *((INTEGRATION, test_path) for test_path in (f"tests/unit/{package}", *cluster_tests)),
+            *_in_integration_tiers(f"tests/unit/{package}", *cluster_tests),
         ),
     )
 

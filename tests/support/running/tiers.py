@@ -15,7 +15,8 @@ import pytest
 
 pytest_plugins = ["tests.support.running.rewriting"]
 
-DEFAULT, INTEGRATION, SAFETY, SOAK = TIERS = ("default", "integration", "safety", "soak")
+TIERS = ("default", "integration", "extended", "safety", "soak")
+DEFAULT, INTEGRATION, EXTENDED, SAFETY, SOAK = TIERS
 TIER_OF_MARKER = {"smoke": DEFAULT, "integration": INTEGRATION, "safety": SAFETY, "soak": SOAK}
 INTEGRATION_FIXTURES = {
     "compiled_extension",
@@ -33,6 +34,14 @@ INTEGRATION_FIXTURES = {
 }
 """A test that uses one of these fixtures is an integration test without a marker."""
 INTEGRATION_MODULE = re.compile(r"^pytestmark = (\[\s*)?pytest\.mark\.(cluster|integration)\b", re.MULTILINE)
+PARTS = {
+    "portal": r"tests/(portal|web)/|tests/cluster/test_demo",
+    "applications": r"src/consilium/applications/",
+    "cluster-a-f": r"tests/cluster/test_[a-f]",
+    "cluster-g-z": r"tests/cluster/",
+    "other": r"",
+}
+"""The parts in which `.ci/full` runs the extended tier. A file belongs to the first part that matches its path."""
 PERMITTED_SKIP = re.compile(r"CONSILIUM_TEST_DATA|^(Skipped: )?(this (machine|system|Python)|only root) ")
 """The reasons that `--strict-skips` accepts: third-party data is absent, or the machine lacks a capability."""
 SEED = pytest.StashKey[int | None]()
@@ -41,7 +50,18 @@ ALL_FILES = pytest.StashKey[set[tuple[str, str]]]()
 
 
 def tier_of(item: pytest.Item) -> str:
-    """Return the tier of a test. A marker on the test overrides a marker on its module."""
+    """Return the tier of a test. The marker `extended` moves only integration tests, so a mixed module can have it."""
+    tier = _declared_tier(item)
+    return EXTENDED if tier == INTEGRATION and item.get_closest_marker(EXTENDED) else tier
+
+
+def part_of(path: str) -> str:
+    """Return the part of a test file, whose path is relative to the project."""
+    return next(part for part, pattern in PARTS.items() if re.match(pattern, path))
+
+
+def _declared_tier(item: pytest.Item) -> str:
+    """Return the tier that markers and fixtures imply. A marker on the test overrides a marker on its module."""
     for node in reversed(item.listchain()):
         tiers = {TIER_OF_MARKER[mark.name] for mark in node.own_markers if mark.name in TIER_OF_MARKER}
         if len(tiers) > 1:
@@ -69,6 +89,7 @@ def shuffled(items: list[pytest.Item], seed: int) -> list[pytest.Item]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("tiers")
     group.addoption("--tier", choices=TIERS, help="run only this tier (without paths: the default tier)")
+    group.addoption("--part", choices=tuple(PARTS), help="run only the files of this part of .ci/full")
     group.addoption("--random-order", action="store_true", help="shuffle the tests, and print the seed")
     group.addoption("--random-seed", type=int, metavar="N", help="shuffle the tests with this seed")
     group.addoption("--strict-skips", action="store_true", help="fail tests that skip for a missing tool")
@@ -90,10 +111,16 @@ def pytest_configure_node(node) -> None:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Do not import a module whose text shows that it has no test of the selected tier.
 
-    A test of the safety or soak tier needs a marker. So does a test of the default tier in a module of another tier.
+    A test of the extended, safety or soak tier needs a marker. So does a test of the default tier in a module of
+    another tier.
     """
+    if not collection_path.match("test_*.py"):
+        return None
+    part = config.getoption("part")
+    if part and part != part_of(collection_path.relative_to(config.rootpath).as_posix()):
+        return True
     tier = _selected_tier(config)
-    if tier in (None, INTEGRATION) or not collection_path.match("test_*.py"):
+    if tier in (None, INTEGRATION):
         return None
     source = collection_path.read_text("utf-8")
     if tier == DEFAULT:
@@ -126,7 +153,7 @@ def _collects_everything(config: pytest.Config) -> bool:
     return (
         config.args_source is pytest.Config.ArgsSource.TESTPATHS
         and _selected_tier(config) == INTEGRATION
-        and not any(config.getoption(name, None) for name in ("ignore", "ignore_glob", "lf"))
+        and not any(config.getoption(name, None) for name in ("ignore", "ignore_glob", "lf", "part"))
     )
 
 

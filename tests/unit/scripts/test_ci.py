@@ -1,14 +1,16 @@
-"""`.ci/run` runs every step, and fails if one of them fails or is missing. The steps here are stand-ins."""
+"""`.ci/run` and `.ci/full` run every step, and fail if one of them fails or is missing. The steps here are stand-ins."""
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from tests.support.running.tiers import PARTS
 from tests.support.suites import PROJECT
 
 pytestmark = pytest.mark.integration
@@ -18,6 +20,8 @@ STEPS = sorted(
         ".ci/install-tools",
         "scripts/setup",
         "scripts/compiled",
+        "scripts/demo --folder DEMO",
+        "scripts/demo --stop --folder DEMO",
         "scripts/demo --json",
         "../shared/released/check",
         "scripts/check",
@@ -63,10 +67,12 @@ def write_script(path: Path, body: str) -> None:
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """A copy of `.ci/run` among programs that only log their command line."""
+    """A copy of the CI scripts among programs that only log their command line."""
     root = tmp_path / "checkout"
     (root / ".ci").mkdir(parents=True)
-    shutil.copy(PROJECT / ".ci" / "run", root / ".ci")
+    for name in ("run", "full", "steps.sh"):
+        shutil.copy(PROJECT / ".ci" / name, root / ".ci")
+    (root / "log").touch()
     write_script(
         root / "scripts/tooling/environment/pythons.sh",
         "_installed_pythons() { echo 3.11.2 /old; echo 3.14.0 /new; }",
@@ -76,12 +82,14 @@ def checkout(tmp_path: Path) -> Path:
     return root
 
 
-def run_ci(checkout: Path) -> tuple[subprocess.CompletedProcess[str], list[str]]:
+def run_ci(checkout: Path, command: str = ".ci/run") -> tuple[subprocess.CompletedProcess[str], list[str]]:
     environment = {**os.environ, "CONSILIUM_PYTHON": "python3", "XDG_CACHE_HOME": "cache"}
     environment.pop("CONSILIUM_TEST_DATA", None)
-    done = subprocess.run([BASH, ".ci/run"], cwd=checkout, env=environment, capture_output=True, text=True)
-    log = (checkout / "log").read_text().replace(" cache/consilium", "").splitlines()
-    return done, sorted(log)
+    done = subprocess.run(
+        [BASH, *command.split()], cwd=checkout, env=environment, capture_output=True, text=True
+    )
+    log = (checkout / "log").read_text().replace(" cache/consilium", "")
+    return done, sorted(re.sub(r"--folder \S+", "--folder DEMO", log).splitlines())
 
 
 def test_the_ci_script_runs_every_step(checkout: Path) -> None:
@@ -118,6 +126,63 @@ def test_the_default_tier_runs_on_the_oldest_python_before_the_extension_is_buil
     run_ci(checkout)
     log = (checkout / "log").read_text().splitlines()
     assert log.index("--strict-skips /old") < log.index("scripts/compiled") < log.index("--integration usual")
+
+
+def status_by_part(checkout):
+    _, *lines = run_ci(checkout, ".ci/full --status")[0].stdout.splitlines()
+    return dict(line.split(maxsplit=1) for line in lines)
+
+
+def test_the_full_run_has_the_gate_every_extended_part_and_both_ends_of_the_ranges(checkout):
+    process, log = run_ci(checkout, ".ci/full")
+    assert process.returncode == 0, process.stderr
+    assert {*log} >= {
+        *STEPS,
+        *(f"scripts/test --extended --strict-skips --part={part}" for part in PARTS),
+        "scripts/test --lowest --strict-skips",
+        "scripts/test --newest --strict-skips",
+    }
+    assert any(line.startswith("scripts/test --newest --integration --extended") for line in log)
+
+
+def test_the_parts_together_run_the_steps_of_the_full_run(checkout):
+    steps_of_full_run = {*run_ci(checkout, ".ci/full")[1]}
+    (checkout / "log").write_text("")
+    process, log = run_ci(checkout, f".ci/full {' '.join(status_by_part(checkout))}")
+    assert (process.returncode, {*log}) == (0, steps_of_full_run)
+
+
+def test_the_status_names_the_commit_on_which_each_part_passed(checkout):
+    def git(*arguments):
+        identity = ["-c", "user.name=Test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false"]
+        return subprocess.check_output(["git", *identity, *arguments], cwd=checkout, text=True).strip()
+
+    (checkout / "../shared/data").mkdir()
+    (checkout / ".gitignore").write_text("log\ncache\n")
+    git("init", "-q")
+    git("add", ".")
+    git("commit", "-m", "First")
+    commit = git("rev-parse", "--short=12", "HEAD")
+    assert run_ci(checkout, ".ci/full portal other")[0].returncode == 0
+    write_script(checkout / "scripts/test", 'test "$3" != --part=portal')
+    assert run_ci(checkout, ".ci/full portal other")[0].returncode == 1
+
+    status = status_by_part(checkout)
+    assert re.fullmatch(
+        rf"passed on {commit} in \d+ s; its last run, on {commit}\+edits, failed", status["portal"]
+    )
+    assert re.fullmatch(rf"passed on {commit}\+edits in \d+ s", status["other"])
+    assert status["lowest"] == "has not passed"
+
+
+def test_a_part_that_lacked_its_data_does_not_count_as_passed(checkout):
+    assert run_ci(checkout, ".ci/full portal")[0].returncode == 0
+    assert re.fullmatch(r"has not passed; .* lacked data", status_by_part(checkout)["portal"])
+
+
+def test_an_unknown_part_runs_nothing(checkout):
+    process, log = run_ci(checkout, ".ci/full portal portl")
+    assert (process.returncode, log) == (2, [])
 
 
 def test_the_programs_that_the_ci_steps_run_exist_in_the_project() -> None:

@@ -70,7 +70,7 @@ def test_uv_inherits_pips_package_sources(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setenv("PIP_CONFIG_FILE", str(settings))
     monkeypatch.setenv("PIP_INDEX_URL", "https://two.example/simple")
     monkeypatch.setenv("UV_NO_INDEX", "1")
-    told = environment_build._settings_of_uv(Path(sys.executable))
+    told = environment_build.settings_of_uv(Path(sys.executable))
     assert told["UV_DEFAULT_INDEX"] == "https://two.example/simple"
     assert told["UV_FIND_LINKS"] == "/wheels,/more"
     assert told["SSL_CERT_FILE"] == "/install.pem"

@@ -19,6 +19,7 @@ def test_a_change_to_an_application_selects_its_own_tests_in_every_tier():
     assert plan("src/consilium/applications/timestamps/manifest.py") == {
         "default": [own_tests, changes.APPLICATION_CHECKS],
         "integration": [own_tests],
+        "extended": [own_tests],
         "safety": [own_tests],
     }
 
@@ -37,7 +38,8 @@ def test_a_change_to_browser_code_selects_the_applications_browser_tests():
 
 
 def test_a_change_to_a_package_selects_its_main_cluster_tests():
-    assert "tests/cluster/test_resharing.py" in plan("node/custody/new.py")["integration"]
+    for tier in ("integration", "extended"):
+        assert "tests/cluster/test_resharing.py" in plan("node/custody/new.py")[tier]
     for folder, names in changes.CLUSTER_TESTS.items():
         assert (changes.PROJECT / folder).is_dir()
         assert {f"tests/cluster/{name}" for name in names} <= {*plan(f"{folder}new.py")["integration"]}
@@ -60,14 +62,16 @@ def test_a_change_to_an_application_also_selects_the_tests_of_its_hook_users():
     ],
 )
 def test_a_change_to_the_kernel_selects_all_default_and_safety_tests(path, package):
-    assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"], "safety": []}
+    own_tests = [f"tests/unit/{package}"]
+    assert plan(path) == {"default": [], "integration": own_tests, "extended": own_tests, "safety": []}
 
 
 @pytest.mark.parametrize(
     ("path", "package"), [("src/consilium/formats/fhir/new.py", "formats"), ("node/rpc/new.py", "node")]
 )
 def test_a_change_outside_the_kernel_selects_default_tests_and_its_own_integration_tests(path, package):
-    assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"]}
+    own_tests = [f"tests/unit/{package}"]
+    assert plan(path) == {"default": [], "integration": own_tests, "extended": own_tests}
 
 
 def test_a_documentation_change_selects_the_link_checks_and_the_tests_of_its_examples():
@@ -92,7 +96,7 @@ def test_a_documentation_change_selects_a_test_that_reads_the_page_indirectly(pa
 
 @pytest.mark.parametrize("path", ["pyproject.toml", "tests/cluster/desk.py", "src/native/src/lib.rs", "new"])
 def test_a_changed_path_without_a_selection_rule_selects_all_tests(path):
-    assert plan(path, "README.md") == {"default": [], "integration": [], "safety": []}
+    assert plan(path, "README.md") == {"default": [], "integration": [], "extended": [], "safety": []}
 
 
 def test_a_test_file_is_selected_once_and_not_after_its_deletion():

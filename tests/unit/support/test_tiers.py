@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from scripts.tooling import command_line
-from tests.support.running.tiers import ALL_FILES, INTEGRATION_MODULE, TIERS
+from tests.support.running.tiers import ALL_FILES, INTEGRATION_MODULE, PARTS, TIERS
 from tests.support.suites import PROJECT
 
 pytestmark = pytest.mark.integration
@@ -25,6 +25,7 @@ pythonpath = {PROJECT}
 asyncio_mode = auto
 markers =
     cluster
+    extended
     integration
     safety
     smoke
@@ -92,7 +93,7 @@ def test_every_test_file_is_collected_and_the_default_tier_covers_every_package(
 
     for tier, name in found:
         source = (PROJECT / name).read_text("utf-8")
-        if tier in ("safety", "soak"):
+        if tier in ("extended", "safety", "soak"):
             assert f"mark.{tier}" in source, f"the {tier} tier ignores {name}"
         elif tier == "default" and INTEGRATION_MODULE.search(source):
             assert "mark.smoke" in source, f"the default tier ignores {name}"
@@ -119,6 +120,8 @@ def test_cluster(): ...
 @pytest.mark.smoke
 def test_smoke(): ...
 def test_fixture(consilium_cluster): ...
+@pytest.mark.extended
+def test_slow(consilium_cluster): ...
 @pytest.mark.safety
 def test_safety(): ...
 """,
@@ -127,11 +130,38 @@ def test_safety(): ...
     assert {tier: names(collected(folder, f"--tier={tier}")) for tier in TIERS} == {
         "default": ["plain", "smoke"],
         "integration": ["cluster", "fixture", "module"],
+        "extended": ["slow"],
         "safety": ["safety"],
         "soak": ["own"],
     }
     assert names(collected(folder)) == ["plain", "smoke"]
     assert names(collected(folder, "test_sample.py")) == ["module", "own"]
+
+
+def test_the_extended_marker_of_a_module_moves_only_its_integration_tests(sample) -> None:
+    folder = sample(
+        "pytestmark = pytest.mark.extended\ndef test_fast(): ...\ndef test_slow(one_node): ...\n"
+        "@pytest.mark.soak\ndef test_long(): ..."
+    )
+    tests_by_tier = {
+        tier: names(collected(folder, f"--tier={tier}")) for tier in ("default", "extended", "soak")
+    }
+    assert tests_by_tier == {"default": ["fast"], "extended": ["slow"], "soak": ["long"]}
+
+
+def test_each_extended_test_is_in_exactly_one_part(sample, tmp_path) -> None:
+    paths = [
+        "src/consilium/applications/claims/tests/test_a.py",
+        "tests/cluster/test_backup.py",
+        "tests/cluster/test_demo.py",
+        "tests/cluster/test_week.py",
+        "tests/new_folder/test_b.py",
+    ]
+    for path in paths:
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        sample("@pytest.mark.extended\ndef test_slow(one_node): ...", path)
+    tests = [test for part in PARTS for test in collected(tmp_path, "--tier=extended", f"--part={part}")]
+    assert sorted(tests) == [f"{path}::test_slow" for path in paths]
 
 
 def test_two_tiers_on_one_test_are_an_error(sample) -> None:
@@ -222,6 +252,9 @@ def test_running_all_tiers_continues_after_a_failure_and_sums_the_results(sample
 def test_default(): assert False
 @pytest.mark.integration
 def test_integration(): ...
+@pytest.mark.integration
+@pytest.mark.extended
+def test_extended(): ...
 @pytest.mark.safety
 def test_safety(): ...
 @pytest.mark.soak
@@ -231,7 +264,7 @@ def test_soak(): ...
     command = [*command_line("testing.command"), "--all", "-pxdist", "-n0", folder]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 1
-    assert re.fullmatch(r"=+ 1 failed, 2 passed in [\d.]+s =+", done.stdout.splitlines()[-1])
+    assert re.fullmatch(r"=+ 1 failed, 3 passed in [\d.]+s =+", done.stdout.splitlines()[-1])
 
 
 def test_pytest_does_not_rewrite_the_product() -> None:
