@@ -7,7 +7,7 @@ import pytest
 import typer.main
 
 from consilium.cli.main import app
-from tests.architecture.docs_fixtures import CODE
+from tests.architecture.docs_fixtures import CODE, code_blocks
 from tests.architecture.rules import PROJECT
 from tests.support.tables import for_each
 
@@ -101,3 +101,10 @@ def test_the_check_finds_unknown_commands_and_options(text, expected):
 def test_the_hand_written_pages_stay_within_their_word_budget(pages, words_max):
     word_count = sum(len(hand_written_text(page).split()) for page in pages)
     assert 0 < word_count <= words_max, "Remove a topic to make room. Do not compress the sentences."
+
+
+def test_the_readme_begins_with_the_two_commands_that_need_no_installation():
+    first_block, *later_blocks = code_blocks("README.md", "sh")
+    commands = [line.partition("#")[0].strip() for line in first_block.splitlines()]
+    assert commands[:2] == ["scripts/demo", "scripts/test"]
+    assert "pip install .\n" in later_blocks[0]
