@@ -1,13 +1,18 @@
 """What the hospital of the main job receives, and what another hospital must then find in each chart."""
 
 import json
+import os
 from dataclasses import dataclass
 from pathlib import Path
 
 from consilium.testkit.synthetic.patients import generate_bundle
+from tests.support.suites import PROJECT
 from tests.unit.ingest.readers.cda import documents
 
-HEADER = "MSH|^~\\&|EHR|KH|CONSILIUM|KH|20240502080000+0200||{}|{}|P|2.5.1\rPID|1||4711^^^KH^MR||Miller^Ada||19580303|F\r"
+HEADER = (
+    "MSH|^~\\&|EHR|KH|CONSILIUM|KH|20240502080000+0200||{}|{}|P|2.5.1\r"
+    "PID|1||4711^^^KH^MR||Miller^Ada||19580303|F\r"
+)
 ADMISSION = HEADER.format("ADT^A01^ADT_A01", 1) + "PV1|1|I|||||||||||||||||V1^^^KH^VN\r"
 RESULT = (
     HEADER.format("ORU^R01^ORU_R01", 2) + "OBR|1||F1|57021-8^CBC^LN|||202405020700+0200||||||||||||||||||F\r"
@@ -25,7 +30,11 @@ class Delivery:
     value: float
 
 
-def public_deliveries(data):
+def public_deliveries():
+    """Return unchanged third-party files, or nothing if their folder is absent."""
+    data = Path(os.environ.get("CONSILIUM_TEST_DATA") or PROJECT.parent / "shared" / "data")
+    if not data.is_dir():
+        return []
     (bundle,) = (data / "synthea").glob("María_Luisa_Razo_*.json")
     messages = tuple(data / "hl7v2" / name for name in ("ADT01-23.hl7", "LAB-ORU-2.hl7"))
     document = data / "ccda" / "Cerner-Transition_of_Care_Referral_Summary.xml"

@@ -1,10 +1,8 @@
 """The installed wheel does the product's main job in strict mode, through documented commands and routes alone."""
 
 import asyncio
-import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from pathlib import Path
 
 import aiohttp
 import pytest
@@ -12,7 +10,6 @@ import pytest
 from tests.cluster.smart_login import log_in
 from tests.installed.inputs import generated_deliveries, public_deliveries
 from tests.installed.installation import PASSPHRASE, Terminal, install_wheel
-from tests.support.suites import PROJECT
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
@@ -46,7 +43,7 @@ class Doctor:
 
 
 async def eventually(ask, condition=bool):
-    """Return the first answer that meets a condition. Each institution learns of a block at a slightly different time."""
+    """Return the first answer that meets a condition. Institutions learn of a block at different times."""
     deadline_s = asyncio.get_running_loop().time() + VISIBLE_WITHIN_S
     while not condition(answer := await ask()):
         assert asyncio.get_running_loop().time() < deadline_s, answer
@@ -152,9 +149,8 @@ async def share_and_erase(terminal, author, reader, patient_id, delivery):
 async def test_a_patient_shares_revokes_and_erases_the_records_that_a_hospital_received(
     tmp_path, reserved_port
 ):
-    """Generated input always runs. Public input runs too if its folder is present."""
-    data = Path(os.environ.get("CONSILIUM_TEST_DATA") or PROJECT.parent / "shared" / "data")
-    deliveries = [*(public_deliveries(data) if data.is_dir() else ()), *generated_deliveries(tmp_path)]
+    """Generated input always runs, and public input runs too if its folder is present."""
+    deliveries = [*public_deliveries(), *generated_deliveries(tmp_path)]
     terminal = Terminal(await asyncio.to_thread(install_wheel, tmp_path), tmp_path)
     assert (await terminal.run("python", "-c", "import consilium; print(consilium.__file__)")).startswith(
         str(tmp_path)

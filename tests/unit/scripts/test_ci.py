@@ -1,4 +1,4 @@
-"""`.ci/run` and `.ci/full` run every step, and fail if one of them fails or is missing. The steps here are stand-ins."""
+"""`.ci/run` and `.ci/full` run every step, and fail if one of them fails or is missing. The steps are stand-ins."""
 
 from __future__ import annotations
 
