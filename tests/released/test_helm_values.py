@@ -86,31 +86,34 @@ def render(tmp_path):
 
 
 @pytest.fixture
-def upgrade(render):
-    """Return a function that renders an upgrade against a stand-in API server, which has the installed StatefulSet."""
+def render_in_cluster(render):
+    """Return a function that renders the chart against a stand-in API server, which has at most one StatefulSet."""
 
-    async def upgrade(installed_objects, values):
+    async def render_in_cluster(stateful_set, values, *options):
+        path = "/apis/apps/v1/namespaces/default/statefulsets"
+        items = [stateful_set] if stateful_set else []
         documents = {
             **discovery_documents(),
-            "/apis/apps/v1/namespaces/default/statefulsets/st-anna": installed_objects[
-                "StatefulSet", "st-anna"
-            ],
+            path: {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": items},
+            **{f"{path}/st-anna": item for item in items},
         }
 
         async def respond(request):
             return web.json_response(documents[request.path])
 
         async with serving([web.get(path, respond) for path in documents]) as url:
-            options = (
-                "--is-upgrade",
-                "--dry-run=server",
-                "--disable-openapi-validation",
-                "--kube-apiserver",
-                url,
-            )
+            options += ("--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", url)
             return await asyncio.to_thread(render, CHART, values, *options)
 
-    return upgrade
+    return render_in_cluster
+
+
+@pytest.fixture
+def upgrade(render_in_cluster):
+    """Return a function that renders an upgrade of the installed objects."""
+    return lambda objects, values: render_in_cluster(
+        objects["StatefulSet", "st-anna"], values, "--is-upgrade"
+    )
 
 
 def variables_of(objects):
@@ -144,11 +147,29 @@ async def test_an_explicit_mode_overrides_the_installed_one(render, upgrade):
     assert variables_of(objects)["st-anna", "node"]["CONSILIUM_NODE_STRICT"] == "true"
 
 
+async def test_a_new_installation_is_strict(render_in_cluster):
+    objects = await render_in_cluster(None, {})
+    assert variables_of(objects)["st-anna", "node"]["CONSILIUM_NODE_STRICT"] == "true"
+
+
+async def test_an_upgrade_whose_stateful_set_is_gone_says_what_to_set(render_in_cluster):
+    with pytest.raises(AssertionError, match="`strict: false`"):
+        await render_in_cluster(None, {}, "--is-upgrade")
+
+
 @pytest.mark.parametrize(
     ("values", "options"),
-    [({}, ["--is-upgrade"]), ({"fhir": {"enabled": True}}, []), (NOT_STRICT, []), (SEPARATE_GATEWAYS, [])],
+    [
+        ({}, []),
+        ({}, ["--is-upgrade"]),
+        ({"fhir": {"enabled": True}}, []),
+        (NOT_STRICT, []),
+        (SEPARATE_GATEWAYS, []),
+        ({**SEPARATE_GATEWAYS, "rpc": {"tlsSecret": "certificate"}}, []),
+    ],
 )
 def test_a_chart_that_cannot_see_the_installation_says_what_to_set(values, options, render):
     with pytest.raises(AssertionError, match="`strict: false`"):
         render(CHART, values, *options)
-    render(CHART, {**values, "strict": False}, *options)
+    objects = render(CHART, {**values, "strict": False}, *options)
+    assert variables_of(objects) == variables_of(render(chart_of("ac0df590"), values))

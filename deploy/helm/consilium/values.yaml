@@ -8,7 +8,7 @@ pullSecrets: []
 
 # Strict mode (docs/guides/operators/strict-mode.md). Without rpc.tlsSecret, the RPC then stays inside the node's pod.
 # Empty: a new installation is strict, and `helm upgrade` keeps the installation's mode. A tool that only renders the chart,
-# such as `helm template` or Argo CD, cannot see the installation, so set true or false there.
+# such as `helm template` or Argo CD, cannot see the installation, so the chart fails there until you set true or false.
 strict:
 
 # The volume for the node's folder and keys. If it is lost, so are the institution's key shares, so keep backups.

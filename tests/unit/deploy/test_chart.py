@@ -38,9 +38,14 @@ def _helm(*arguments: str) -> str:
     return done.stdout
 
 
+def _render(*values: str) -> str:
+    """Render the chart for a new installation, with values in the form of `--set`."""
+    return _helm("template", "st-anna", str(CHART), "--set", ",".join(("strict=true", *values)))
+
+
 @cache
 def _pod(given: tuple[str, ...]) -> dict[str, Any]:
-    shown = _helm("template", "st-anna", str(CHART), *(word for one in given for word in ("--set", one)))
+    shown = _render(*given)
     (found,) = (one for one in yaml.safe_load_all(shown) if one and one["kind"] == "StatefulSet")
     assert found["spec"]["replicas"] == 1
     pod: dict[str, Any] = found["spec"]["template"]["spec"]
@@ -85,7 +90,7 @@ def test_without_a_certificate_the_rpc_stays_in_the_pod() -> None:
     (node,) = _pod(())["containers"]
     assert {node[name]["httpGet"]["port"] for name in node if name.endswith("Probe")} == {"portal"}
     with pytest.raises(AssertionError, match=r"needs rpc\.tlsSecret"):
-        _helm("template", "st-anna", str(CHART), "--set", "backup.tokenSecret=token")
+        _render("backup.tokenSecret=token")
 
 
 def test_every_container_gets_the_database() -> None:
@@ -100,9 +105,7 @@ def test_every_container_gets_the_database() -> None:
 @pytest.mark.parametrize(("certificate", "scheme"), [("", "http"), ("certificate", "https")])
 def test_the_backup_job_calls_the_node_and_no_service_selects_it(certificate: str, scheme: str) -> None:
     values = f"backup.tokenSecret=token,backup.caConfigMap=ca,rpc.tlsSecret={certificate},strict={bool(certificate)}"
-    found = [
-        one for one in yaml.safe_load_all(_helm("template", "st-anna", str(CHART), "--set", values)) if one
-    ]
+    found = [one for one in yaml.safe_load_all(_render(values)) if one]
     (job,) = (one["spec"]["jobTemplate"]["spec"]["template"] for one in found if one["kind"] == "CronJob")
     (container,) = job["spec"]["containers"]
     parse_command(container["args"])
@@ -129,7 +132,7 @@ def test_the_notes_name_commands_that_exist() -> None:
 
 def test_several_gateways_run_apart_from_the_node_and_need_postgresql() -> None:
     given = (*EVERYTHING, "fhir.replicas=3")
-    shown = _helm("template", "st-anna", str(CHART), *(word for one in given for word in ("--set", one)))
+    shown = _render(*given)
     objects = {
         (one["kind"], one["metadata"]["name"]): one["spec"] for one in yaml.safe_load_all(shown) if one
     }
@@ -151,10 +154,4 @@ def test_several_gateways_run_apart_from_the_node_and_need_postgresql() -> None:
     assert {"CONSILIUM_DATABASE_URL", "PGPASSWORD", "CONSILIUM_GATEWAY_URL"} <= variables
     assert not any("RPC" in one or "PASSPHRASE" in one for one in variables)
     with pytest.raises(AssertionError, match=r"needs database\.url"):
-        _helm(
-            "template",
-            "st-anna",
-            str(CHART),
-            "--set",
-            "fhir.enabled=true,fhir.replicas=2,fhir.url=https://a/fhir",
-        )
+        _render("fhir.enabled=true,fhir.replicas=2,fhir.url=https://a/fhir")

@@ -38,7 +38,8 @@ securityContext:
 
 {{/*
 "true" in strict mode. Without the value `strict`, an existing installation keeps its mode. Charts before 0.5.0 did not
-annotate the StatefulSet, so their mode shows only in the node's variables.
+annotate the StatefulSet, so their mode shows only in the node's variables. An installation counts as new only if the
+cluster says so: a cluster answers with a list even if it has no StatefulSet, whereas `helm template` gets no answer.
 */}}
 {{- define "consilium.strict" -}}
 {{- if not (kindIs "invalid" .Values.strict) }}
@@ -52,8 +53,8 @@ annotate the StatefulSet, so their mode shows only in the node's variables.
 {{- range (first $installed.spec.template.spec.containers).env }}
 {{- if eq .name "CONSILIUM_NODE_STRICT" }}true{{ end }}
 {{- end }}
-{{- else if .Release.IsUpgrade }}
-{{- fail "The chart cannot see whether this installation runs in strict mode. Set `strict: true` if it does, and `strict: false` if it does not or if it runs 0.3.0." }}
+{{- else if or .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace "")) }}
+{{- fail "The chart cannot see whether this installation runs in strict mode. Set `strict: true` if it does or if it is new, and `strict: false` if it does not or if it runs 0.3.0." }}
 {{- else }}true{{ end }}
 {{- end }}
 {{- end }}
