@@ -40,6 +40,7 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
 
     A token locks itself after a few wrong PINs, and Compose and Kubernetes restart a process whatever its exit status.
     The first refusal therefore leaves a file in the folder, and no process tries a PIN while that file exists.
+    Separate gateways do not share a folder, so they also wait while the token reports any wrong PIN.
 
     Raises:
         Refused: `wallet.pin_refused`, `wallet.no_token` or `config.*`.
@@ -54,7 +55,7 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
                 "wallet.pin_refused",
                 f"token `{section.pkcs11_token}` refused a PIN earlier; correct the PIN, and delete {marker_path}",
             )
-        with login(writable=create, marker_path=marker_path) as session:
+        with login(writable=create, marker_path=marker_path, is_replica=bool(config.gateway.node)) as session:
             from pkcs11 import Mechanism
 
             key = _key(session, section.pkcs11_key, create=create)
@@ -63,7 +64,14 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
 
 @contextmanager
 def _session(
-    module: str, token: str, label: str, pin: str, *, writable: bool, marker_path: Path | None = None
+    module: str,
+    token: str,
+    label: str,
+    pin: str,
+    *,
+    writable: bool,
+    marker_path: Path | None = None,
+    is_replica: bool = False,
 ) -> Iterator[Any]:
     """Log in to a token, and report its errors as Refused `wallet.no_token`.
 
@@ -86,11 +94,8 @@ def _session(
     try:
         with _LOGIN:
             device = pkcs11.lib(library).get_token(token_label=token)
-            if marker_path is not None and device.flags & pkcs11.TokenFlag.USER_PIN_FINAL_TRY:
-                raise Refused(
-                    "wallet.no_token",
-                    f"one more wrong PIN would lock token `{token}`; log in with its own tool to reset the count",
-                )
+            if marker_path is not None:
+                _require_spare_attempts(device.flags, token, is_replica=is_replica)
             with device.open(user_pin=pin, rw=writable) as session:
                 yield session
     except (pkcs11.PKCS11Error, RuntimeError, OSError) as error:
@@ -99,6 +104,25 @@ def _session(
         if marker_path is not None and isinstance(error, pin_errors):
             raise Refused("wallet.pin_refused", f"{detail}; {_remember_refusal(marker_path)}") from None
         raise Refused("wallet.no_token", detail) from None
+
+
+def _require_spare_attempts(flags: int, token: str, *, is_replica: bool) -> None:
+    """Raise Refused `wallet.no_token` if an unattended login could help to lock the token.
+
+    Some tokens never announce their last attempt, so a replica stops at the first wrong PIN that the token reports.
+    """
+    from pkcs11 import TokenFlag
+
+    if flags & TokenFlag.USER_PIN_FINAL_TRY:
+        problem = f"one more wrong PIN would lock token `{token}`"
+    elif is_replica and flags & TokenFlag.USER_PIN_COUNT_LOW:
+        problem = f"token `{token}` has refused a PIN since its last login"
+    else:
+        return
+    raise Refused(
+        "wallet.no_token",
+        f"{problem}; check the PIN, and log in with the token's own tool to reset its count",
+    )
 
 
 def _remember_refusal(marker_path: Path) -> str:

@@ -62,6 +62,31 @@ def test_the_tokens_last_attempt_is_never_used(config, token):
     token.open.assert_not_called()
 
 
+def test_separate_gateways_try_a_wrong_pin_once_between_them(token, tmp_path):
+    def refuse(**_):
+        token.flags |= pkcs11.TokenFlag.USER_PIN_COUNT_LOW  # Like SoftHSM, it never reports a last attempt.
+        raise pkcs11.PinIncorrect
+
+    token.open.side_effect, codes = refuse, []
+    settings = {
+        "custodian": {"pkcs11_module": "token.so", "pkcs11_token": "west"},
+        "gateway": {"node": "https://node.west.example:7200"},
+    }
+    for name in ("first", "second", "third"):
+        (folder := tmp_path / name).mkdir()
+        write_config(folder / CONFIG_FILE, settings)
+        codes.append(refusal_of(node_config(folder)).code)
+    assert codes == ["wallet.pin_refused", "wallet.no_token", "wallet.no_token"]
+    assert token.open.call_count == 1
+    token.flags, token.open.side_effect = pkcs11.TokenFlag.LOGIN_REQUIRED, None
+    assert token_passphrase(node_config(folder)) == "01"
+
+
+def test_a_node_starts_although_somebody_else_gave_a_wrong_pin(config, token):
+    token.flags |= pkcs11.TokenFlag.USER_PIN_COUNT_LOW
+    assert token_passphrase(config) == "01"
+
+
 def test_a_refusal_that_cannot_be_remembered_says_so(config, token, monkeypatch):
     token.open.side_effect = pkcs11.PinIncorrect
     monkeypatch.setattr(Path, "touch", Mock(side_effect=OSError(30, "Read-only file system")))
