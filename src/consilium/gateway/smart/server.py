@@ -156,7 +156,7 @@ class Server(AuthorizationServer):
         return request
 
     def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> OAuthResponse:
-        """Wrap Authlib's response in an `OAuthResponse`. A redirect keeps the status 302, which Authlib 1.10 changed."""
+        """Wrap Authlib's response in an `OAuthResponse`. A redirect stays 302, although Authlib 1.10 sends 303."""
         return OAuthResponse(302 if status == 303 else status, body, tuple(headers))
 
     def handle_error_response(self, request: Request | None, error: OAuth2Error) -> OAuthResponse:
