@@ -2,7 +2,7 @@
 
 import { keyOf } from "consilium-web/client/carrying.js";
 import { readCode } from "consilium-web/client/codes.js";
-import { consents } from "consilium-web/client/consents.js";
+import { consents, generalOf } from "consilium-web/client/consents.js";
 import { fetchDocument, publishers } from "consilium-web/client/documents.ts";
 import { tagged } from "consilium-web/client/hash.js";
 import { PatientChannel } from "consilium-web/client/patient-calls.ts";
@@ -84,13 +84,20 @@ async function offersOf(session: Session, institution: string): Promise<PatientO
   }));
 }
 
+/** Returns whether the patient permits an institution's research. A denial counts if it covers the compartment `general`. */
+export function permitsResearch(decisions: Awaited<ReturnType<typeof consents>>, institution: string, general: string): boolean {
+  const applicable = decisions.filter(({ standing, grantee, purposes, effect, compartments }) =>
+    standing === "active" && (grantee === institution || grantee === null) && (purposes?.includes("HRESCH") ?? true) &&
+    (effect === "permit" || (compartments?.includes(general) ?? true)));
+  return applicable.length > 0 && applicable.every(({ effect }) => effect === "permit");
+}
+
 /** Returns the institutions that hold the patient's data or have paid them. Every offer's provider has published a document. */
 export async function loadProviders(session: Session): Promise<Provider[]> {
   const [institutions, decisions, { validators }] = await Promise.all([publishers(session), consents(session), session.rpc.call("node.status")]);
-  const research = decisions.filter((one) => one.standing === "active" && one.purposes.includes("HRESCH"));
+  const general = decisions.some(({ compartments }) => compartments) ? await generalOf(session, session.identity) : "";
   const providers = await Promise.all(institutions.map(async (id): Promise<Provider[]> => {
-    const applicable = research.filter(({ grantee }) => grantee === id || grantee === null);
-    const hasConsent = applicable.length > 0 && applicable.every(({ effect }) => effect === "permit");
+    const hasConsent = permitsResearch(decisions, id, general);
     let earnings: Earnings = { is_registered: false, pending: 0, payments: [] };
     let isUnreached = false;
     try {
