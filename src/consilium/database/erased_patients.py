@@ -117,14 +117,32 @@ def _add_unlisted(transaction: DatabaseTransaction) -> None:
             add(transaction, row.mark, entry[:ACCOUNT_BYTES], entry[ACCOUNT_BYTES:].decode().split())
 
 
-def owners_in(statement: sa.UpdateBase, values: Values | None) -> Collection[PatientRef]:
+def owners_in(
+    transaction: DatabaseTransaction, statement: sa.UpdateBase, values: Values | None
+) -> Collection[PatientRef]:
     """Return the values that an INSERT or UPDATE statement may write to the patient column."""
+    if isinstance(statement, sa.Insert) and statement.select is not None:
+        return _selected_owners(transaction, statement, statement.select, values)
     if (parameters := _parameters_by_statement.get(statement)) is None:
         parameters = _parameters_by_statement[statement] = _parameters_of(statement)
     rows = [values] if isinstance(values, Mapping) else values or ()
     return parameters.literals.union(
         owner for name in parameters.names for row in rows if isinstance(owner := row.get(name), bytes)
     )
+
+
+def _selected_owners(
+    transaction: DatabaseTransaction, statement: sa.Insert, source: sa.SelectBase, values: Values | None
+) -> set[PatientRef]:
+    """Return the owners that an INSERT would copy from its SELECT."""
+    # SQLAlchemy has no public accessor for the names that `from_select` receives.
+    names = list(statement._select_names or ())
+    if PATIENT not in names:
+        return set()
+    column = source.subquery().c[names.index(PATIENT)]
+    query = sa.select(column).where(column.is_not(None)).distinct()
+    rows = [values] if values is None or isinstance(values, Mapping) else values
+    return {PatientRef(bytes(owner)) for row in rows for owner in transaction.execute(query, row).scalars()}
 
 
 def _parameters_of(statement: sa.UpdateBase) -> _Parameters:

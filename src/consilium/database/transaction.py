@@ -61,7 +61,7 @@ class DatabaseTransaction:
             raise RuntimeError("a read transaction cannot change the database")
         if isinstance(statement, sa.Insert | sa.Update) and isinstance(statement.table, sa.Table):
             if PATIENT in statement.table.c:
-                self.require_admitted(statement.table, erased_patients.owners_in(statement, values))
+                self.require_admitted(statement.table, erased_patients.owners_in(self, statement, values))
             if store := store_of(statement.table):
                 statement, values = with_store_keys(self, store, statement, values)
         result = direct.execute(self.connection, statement, values)
@@ -97,10 +97,14 @@ class DatabaseTransaction:
         self._look_up_erasures([owner for _, owner in owners])
         return [patient for patient, owner in owners if self.admits(table, owner)]
 
+    def refused_among(self, table: sa.Table, owners: Collection[PatientRef]) -> set[PatientRef]:
+        """Return those of the owners whose rows a table refuses."""
+        self._look_up_erasures(owners)
+        return {owner for owner in owners if not self.admits(table, owner)}
+
     def require_admitted(self, table: sa.Table, owners: Collection[PatientRef]) -> None:
         """Raise Refused `database.erased` unless a table accepts the rows of all these owners."""
-        self._look_up_erasures(owners)
-        if not all(self.admits(table, owner) for owner in owners):
+        if self.refused_among(table, owners):
             raise Refused("database.erased", "the patient has been erased, so nothing was stored")
 
     def refuse_children(self, keys: Iterable[bytes]) -> None:
@@ -110,6 +114,7 @@ class DatabaseTransaction:
         coverage's key as the claim's patient, and the database refuses the claim.
         """
         erased_patients.add_parents(self, keys)
+        self._retained_stores.clear()
 
     @contextmanager
     def admitting_erased(self) -> Iterator[None]:

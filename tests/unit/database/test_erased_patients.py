@@ -106,6 +106,20 @@ def test_every_form_of_statement_is_checked(notes):
         assert transaction.without_erased(NOTES, [ADA, BEA]) == [BEA]
 
 
+def test_a_copy_of_retained_rows_into_another_table_is_checked(notes):
+    assert [add(notes, ADA), add(notes, BEA)] == ["ok", "ok"]
+    notes.erase(ADA, [SCHEMA], [SCHEMA])
+
+    def copy(patient):
+        source = sa.select(NOTES.c.number, NOTES.c.patient).where(NOTES.c.patient == sa.bindparam("owner"))
+        statement = DRAFTS.insert().from_select(["number", "patient"], source)
+        values = {"owner": notes.patient_ref(patient)}
+        return outcome(notes, lambda transaction: transaction.execute(statement, values))
+
+    assert [copy(ADA), copy(BEA)] == ["database.erased", "ok"]
+    assert (count(notes, ADA, DRAFTS), count(notes, BEA, DRAFTS)) == (0, 1)
+
+
 def test_a_refused_write_creates_no_key(notes):
     notes.erase(ADA, [SCHEMA])
     assert add(notes, ADA) == "database.erased"
