@@ -231,8 +231,8 @@ def _add_patient_payments(operations: object, transaction: DatabaseTransaction) 
 def _refuse_late_rows(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Refuse later rows of the patient's coverages and claims, which name the patient only through those."""
     patient_ref = transaction.database.patient_ref(patient)
-    for table in (COVERAGES, CLAIMS):
-        keys_query = sa.select(table.c.key).where(table.c.patient == patient_ref)
+    for column in (COVERAGES.c.key, COVERAGE_NAMES.c.name, CLAIMS.c.key):
+        keys_query = sa.select(column).where(column.table.c.patient == patient_ref)
         transaction.refuse_children(transaction.execute(keys_query).scalars().all())
 
 

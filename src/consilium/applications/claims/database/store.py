@@ -186,6 +186,7 @@ class ClaimsDatabase:
     async def keep_received_claim(self, known_claim: KnownClaim) -> None:
         """Store a claim that a payer has fetched. Raises Refused `claims.unknown_card` if its coverage is gone."""
         if not await self.keep_unless_erased(known_claim):
+            await self.change(lambda tables: tables.drop_if_erased(known_claim.id, known_claim.look))
             raise UNKNOWN_CARD(f"the card for claim {known_claim.id.hex()}")
 
     async def keep_unless_erased(self, known_claim: KnownClaim) -> bool:

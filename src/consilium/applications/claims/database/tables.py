@@ -223,6 +223,15 @@ class ClaimsTables:
             coverage_reference
         )
 
+    def drop_if_erased(self, claim_id: bytes, coverage_reference: bytes) -> None:
+        """Treat a new claim as erased if an erasure has deleted its coverage, so that nothing retries it."""
+        keys = [*self._hashes("reference", [coverage_reference.hex()]), self._key(coverage_reference)]
+        if any(map(self._erased_owner, keys)):
+            claim_key = self._key(claim_id)
+            self._transaction.refuse_children([claim_key])
+            for table in (STAGES, UNREAD):
+                self._transaction.execute(table.delete().where(table.c.key == claim_key))
+
     def covers(self, names: Sequence[str], *kinds: str) -> list[KnownCover]:
         """Return the coverages that are indexed under one of these identifiers, for any of the given kinds of
         identifier.

@@ -31,7 +31,7 @@ from consilium.applications.claims.tests.unattended_fixtures import (
     request,
     scan,
 )
-from consilium.applications.claims.workflows import patient_payments
+from consilium.applications.claims.workflows import patient_payments, sync
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.applications.claims.workflows.unattended import UnattendedPayer
@@ -326,12 +326,27 @@ async def test_a_claim_is_not_stored_if_its_patient_is_erased_while_it_is_fetche
 
     monkeypatch.setattr(PayerService, "fetch", fetch_and_erase)
     if is_synchronising:
-        await insurer.run()
-        code = getattr((await insurer.store.unread()).get(claim.id), "code", "ok")
+        code = (await sync.catch_up(insurer.session, insurer.store)).unread[claim.id].code
     else:
         code = await code_of(PayerService(insurer.session, insurer.store).read(claim.id))
     assert await insurer.store.claim(claim.id) is None
     assert code == "claims.unknown_card"
+    assert await insurer.store.unread() == {}
+
+
+async def test_a_payer_reports_a_new_claim_on_an_erased_card_once(insurer):
+    insurer.database.erase(b"ada".ljust(16), [SCHEMA])
+    erased_claim, other_claim = await insurer.bill("ada"), await insurer.bill("bea")
+    first_run, second_run = [await sync.catch_up(insurer.session, insurer.store) for _ in range(2)]
+    assert [claim.id for claim in first_run.came] == [other_claim.id]
+    assert first_run.unread[erased_claim.id].code == "claims.unknown_card"
+    assert second_run.unread == await insurer.store.unread() == {}
+
+
+async def test_a_payer_covers_an_erased_member_again_under_a_new_account(insurer):
+    insurer.database.erase(b"ada".ljust(16), [SCHEMA])
+    await PayerService(insurer.session, insurer.store).cover(coverage_of("ada"), b"n" * 16, insurer.plan)
+    assert b"n" * 16 in {cover.text.person for cover in await insurer.store.all_covers(10)}
 
 
 async def test_a_response_does_not_restore_a_claim_that_was_erased_meanwhile(insurer, monkeypatch):

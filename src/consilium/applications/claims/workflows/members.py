@@ -98,8 +98,9 @@ def card_on(cards: Sequence[KnownCover], day: date | None) -> KnownCover:
 
 def is_final(refusal: Refused) -> bool:
     """Return whether the claim itself caused an error, so that a retry cannot succeed."""
-    prefixes = ("bundle.", "claims.", "codec.", "database.erased", "erasure.", "money.", "transaction.too_")
-    return refusal.code.startswith(prefixes) and refusal.code != "claims.taken"
+    prefixes = ("bundle.", "claims.", "codec.", "erasure.", "money.", "transaction.too_")
+    is_own_fault = refusal.code.startswith(prefixes) and refusal.code != "claims.taken"
+    return is_own_fault or refusal.code == "database.erased"
 
 
 def _is_payer(card: KnownCover, stated_payer_names: Sequence[str]) -> bool:

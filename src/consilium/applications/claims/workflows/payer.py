@@ -210,6 +210,8 @@ class PayerService:
         with reading():
             card_reference, ciphertext = hinted(self.session.wallet, private_document)
             cover = await self.book.hinted_cover(card_reference)
+            if cover is None:
+                await self.book.change(lambda tables: tables.drop_if_erased(claim_id, card_reference))
             if cover is None or cover.card is None:
                 raise UNKNOWN_CARD(f"the card for claim {claim_id.hex()}")
             card_view = await client.view_of(self.session, cover.card, state.provider, claim_id)
