@@ -10,6 +10,7 @@ from consilium.applications.trials.database import schema as trials
 from consilium.applications.trials.database.tables import LogTables
 from consilium.applications.trials.database.values import Asked, Person
 from consilium.gateway.audit import log
+from consilium.gateway.staff import handovers
 from consilium.ledger.errors import Refused
 
 ADA, BEA = b"a" * 16, b"b" * 16
@@ -71,3 +72,14 @@ def test_the_audit_log_keeps_a_later_event_without_the_erased_patient(database):
     anonymous_event, other_event = (audit_log.find(event["id"]) for event in events)
     assert (anonymous_event["recorded"], other_event) == (events[0]["recorded"], events[1])
     assert ADA.hex() not in str(anonymous_event)
+
+
+def test_a_handover_keeps_the_other_patients_notes(database):
+    store, giver, taker = handovers.Handovers(database), b"g" * 16, b"t" * 16
+    notes = [handovers.Line(patient.hex(), "Name", "Check the drain.") for patient in (ADA, BEA)]
+    database.erase(ADA, [handovers.SCHEMA])
+    handover, repeated = (store.give(giver, handovers.Asked(taker.hex(), notes), 0) for _ in range(2))
+    assert (handover.lines, repeated, store.of(taker)) == (notes[1:], handover, [handover])
+    assert database.keys.of_patient(database.patient_ref(ADA)) is None
+    with pytest.raises(Refused, match=r"database\.erased"):
+        store.give(giver, handovers.Asked(taker.hex(), notes[:1]), 0)

@@ -60,12 +60,17 @@ class Handovers:
         self._database = database
 
     def give(self, sender_id: bytes, request: Asked, now_ms: int) -> Handover:
-        """Store a handover. Resending an identical unconfirmed one returns the original.
+        """Store a handover without its erased patients. Resending an identical unconfirmed one returns the original.
 
-        Raises Refused `staffroom.full`.
+        Raises Refused `staffroom.full`, or `database.erased` if all its patients are erased.
         """
-        expected_fields = (sender_id.hex(), request.to, None, request.lines)
         with self._database.write() as transaction:
+            named_patients = [bytes.fromhex(note.patient) for note in request.lines]
+            patients = set(transaction.without_erased(HANDOVER_LINES, named_patients))
+            notes = [note for note in request.lines if bytes.fromhex(note.patient) in patients]
+            if request.lines and not notes:
+                raise Refused("database.erased", "every patient of this handover has been erased")
+            expected_fields = (sender_id.hex(), request.to, None, notes)
             for existing_handover in self.of(sender_id):
                 if (
                     existing_handover.giver,
@@ -84,7 +89,7 @@ class Handovers:
                     "staffroom.full",
                     f"the limits are {HANDOVERS_PER_GIVER_MAX} per person and {HANDOVERS_MAX} in total",
                 )
-            handover = Handover(new_id().hex(), sender_id.hex(), request.to, now_ms, None, request.lines)
+            handover = Handover(new_id().hex(), sender_id.hex(), request.to, now_ms, None, notes)
             save_handover(transaction, handover, wall_ms())
         return handover
 

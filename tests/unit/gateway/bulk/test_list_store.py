@@ -24,3 +24,20 @@ def test_an_erasure_removes_members_named_by_id_and_by_record_number(database):
     for identifier in ("before-enrolment", "after-enrolment"):
         assert lists.read("List", identifier) == {"entry": entries[2:]}
     assert lists.read("List", "alone") == {"id": "alone"}
+
+
+def test_a_list_that_is_sent_again_keeps_the_others_and_a_patient_who_has_returned(database):
+    journal = IntakeJournal(database)
+    lists = PatientListStore(database, journal, [NUMBER["system"]])
+    items = [{"identifier": NUMBER}, *({"reference": f"Patient/{account.hex()}"} for account in (ADA, BEN))]
+    entries = [{"item": item} for item in items]
+    key, *_ = says_who({"identifier": [NUMBER]}, systems=[NUMBER["system"]]).keys
+    journal.note_known(KnownPerson(ADA, key, (), None))
+    database.erase(ADA, built_in_schemas())
+
+    assert lists.save("List", "ward", {"entry": entries}) == (True, {"entry": entries[2:]})
+    assert lists.read("List", "ward") == {"entry": entries[2:]}
+    assert database.keys.of_patient(database.patient_ref(ADA)) is None
+
+    journal.note_known(KnownPerson(b"Ada's second id.", key, (), None))
+    assert lists.save("List", "ward", {"entry": entries}) == (False, {"entry": [entries[0], entries[2]]})

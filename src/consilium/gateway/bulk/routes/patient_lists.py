@@ -92,9 +92,9 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
             require_list(resource, list_type)
             await asyncio.to_thread(_require_valid, resource, list_id)
             resource = {**resource, "id": list_id}
-            is_new = await lists.database.run(lists.write, list_type, list_id, resource)
+            is_new, stored_list = await lists.database.run(lists.save, list_type, list_id, resource)
             headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{list_type}/{list_id}"}
-            return await fhir_response(request, resource, status=201 if is_new else 200, headers=headers)
+            return await fhir_response(request, stored_list, status=201 if is_new else 200, headers=headers)
 
         async def remove(request: web.Request) -> web.StreamResponse:
             await dependencies.authenticate(request, "d", list_type)

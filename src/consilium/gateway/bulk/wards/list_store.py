@@ -62,7 +62,16 @@ class PatientListStore:
         ]
 
     def write(self, list_type: str, list_id: str, resource: Mapping[str, Any]) -> bool:
-        """Create or replace a list, and return whether it is new. Raises Refused `gateway.bad_request`."""
+        """Store a list as `save` does, and return only whether it is new."""
+        return self.save(list_type, list_id, resource)[0]
+
+    def save(
+        self, list_type: str, list_id: str, resource: Mapping[str, Any]
+    ) -> tuple[bool, Mapping[str, Any]]:
+        """Create or replace a list, without its erased patients. Return whether it is new, and the list as stored.
+
+        Raises Refused `gateway.bad_request`.
+        """
         if (size := len(encode(resource))) > LIST_BYTES_MAX:
             raise Refused("gateway.bad_request", f"{size} bytes; a list has at most {LIST_BYTES_MAX}")
         members = member_rows(self.database, resource, self._known_patients, self._systems)
@@ -72,8 +81,14 @@ class PatientListStore:
             )
             if is_new and rows.count(transaction, LISTS) >= LISTS_MAX:
                 raise Refused("gateway.bad_request", f"there are {LISTS_MAX} lists already: delete one")
-            save_list(transaction, list_type, list_id, resource, members)
-        return is_new
+            # A member without an account has only its record number, which an erasure also lists.
+            owners = [row["patient"] or row["record_number"] for row in members]
+            erased_owners = transaction.refused_among(MEMBERS, set(filter(None, owners)))
+            kept_members = [
+                row for row, owner in zip(members, owners, strict=True) if owner not in erased_owners
+            ]
+            save_list(transaction, list_type, list_id, resource, kept_members)
+            return is_new, self.read(list_type, list_id) if erased_owners else resource
 
     def remove(self, list_type: str, list_id: str) -> None:
         """Delete a list if it exists."""

@@ -40,10 +40,11 @@ encrypted under the institution's key.
 
 @SCHEMA.before_erasure
 def _forget_record_numbers(transaction: DatabaseTransaction, patient: bytes) -> None:
-    """Delete the members that were listed by record number before the patient had an account."""
+    """Delete the members that were listed by record number before the patient had an account, and refuse new ones."""
     database = transaction.database
     if (known_patient := IntakeJournal(database, is_prepared=True).find_person(patient)) is not None:
         numbers = [database.lookup("lists.record_number", key) for key in known_patient.keys]
         transaction.execute(
             MEMBERS.delete().where(MEMBERS.c.patient.is_(None), MEMBERS.c.record_number.in_(numbers))
         )
+        transaction.refuse_children(numbers)
