@@ -66,6 +66,13 @@ ORDERS: Final = SCHEMA.table(
 )
 
 
+@SCHEMA.before_erasure
+def _refuse_late_slips(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """List the patient's slips as erased, because a caller that saves one again may not know its patient."""
+    keys_query = sa.select(SLIPS.c.key).where(SLIPS.c.patient == transaction.database.patient_ref(patient))
+    transaction.refuse_children(transaction.execute(keys_query).scalars().all())
+
+
 @SCHEMA.migration
 def _add_drafts(operations: Operations, transaction: DatabaseTransaction) -> None:
     DRAFTS.create(transaction.connection)

@@ -47,7 +47,8 @@ class SlipTables:
     def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
         """Save a slip and return its local name.
 
-        It is encrypted under the patient's key if the patient's id is given now or was given earlier.
+        It is encrypted under the patient's key if the patient's id is given now or was given earlier. An erased
+        patient's slip stays valid, so it is saved while an operation on it is pending, without its summary or owner.
         """
         previous_row, patient_ref = self._load_row(slip)
         names, queued_entries = (
@@ -62,6 +63,12 @@ class SlipTables:
             )
         patient_ref = patient_ref if patient is None else self._database.patient_ref(patient)
         account = patient or (None if previous_row is None else previous_row.account)
+        if not self._transaction.admits(SLIPS, patient_ref or PatientRef(self._key(slip))):
+            self._transaction.refuse_children([self._key(slip)])
+            self._delete_rows(slip, has_row=previous_row is not None)
+            if stored_slip.unfinished is None:
+                return names[0]
+            stored_slip, account, patient_ref = replace(stored_slip, seen=None), None, None
         self._write(
             slip, _Row(names, stored_slip, utc_now().timestamp(), queued_entries, account), patient_ref
         )
@@ -84,10 +91,13 @@ class SlipTables:
         if row is not None and row.queued:
             self.put(slip, replace(row.kept, unfinished=None))
             return
+        self._delete_rows(slip, has_row=row is not None)
+
+    def _delete_rows(self, slip: View, *, has_row: bool) -> None:
         for table in (SLIPS, PREFIXES):
             self._transaction.execute(table.delete().where(table.c.key == self._key(slip)))
         # An erased patient's slip is saved under the institution's key while an operation on it is pending.
-        self._transaction.scrubs_log |= row is not None
+        self._transaction.scrubs_log |= has_row
 
     def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
         """Return the slips with a local name that starts with `name_prefix`, which must consist of whole character

@@ -68,7 +68,9 @@ async def test_the_practice_and_the_pharmacy_save_a_prescription_from_a_chart_fo
             assert account_of(renewal.prescription.patient) == expected_account
         assert await issuing.with_accounts(practice, typed_order, NOBODY, None) == list(typed_order)
 
-        database.erase(account, [SCHEMA])  # The same database now stands for the pharmacy's.
+        with database.write() as transaction:  # The same database now stands for the pharmacy's.
+            for table in (SLIPS, PREFIXES):
+                transaction.execute(table.delete().where(table.c.patient == database.patient_ref(account)))
         assert await store.all_slips() == []
         await pharmacy.act(
             status.slip.code, lambda current, keep: client.claim(here.linden, current, keep=keep)

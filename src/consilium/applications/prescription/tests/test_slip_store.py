@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.appkit import StoreLocation
+from consilium.applications.prescription.client.submission import Unfinished
 from consilium.applications.prescription.database.schema import SCHEMA, SLIPS
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept, SlipFiles
@@ -115,6 +116,24 @@ async def test_slips_are_encrypted_and_erased_with_the_patient_whom_they_name(da
     )
     assert database.erase(ADA, [SCHEMA]) == 2
     assert [name for name, _ in await store.all_slips()] == [called]
+
+
+@pytest.mark.parametrize("was_saved", [True, False], ids=["found by its key", "found by its patient"])
+async def test_an_erased_patients_slip_is_saved_only_while_an_operation_is_pending(database, was_saved):
+    store, slip = SlipStore(database), slips.new()
+    if was_saved:
+        await store.for_patient(ADA).save_summary(slip, CLAIMED)
+    database.erase(ADA, [SCHEMA])
+    late_store = store if was_saved else store.for_patient(ADA)
+    unfinished = Unfinished(1, slip.code, 0, b"transaction", ())
+
+    await late_store.save(unfinished)
+    await late_store.save_summary(slip, CLAIMED)
+    assert (await store.unfinished(slip), await store.last_summary(slip)) == (unfinished, None)
+    await store.settle(unfinished, "committed")
+    assert await store.all_slips() == []
+    await store.save_summary(slip, CLAIMED)
+    assert await store.all_slips() == []
 
 
 async def test_a_discarded_slip_leaves_no_copy_in_the_write_ahead_log(database):

@@ -322,9 +322,7 @@ class DispensingPoint:
             with suppress(Refused):  # An operation that needs the text reports this error itself.
                 status = await client.show(self.session, status)
         owner = self._owner(status, account)
-        if owner is None or await is_erased(self.session, owner):
-            return self.slips
-        return self.slips.for_patient(owner)
+        return self.slips if owner is None else self.slips.for_patient(owner)
 
     def _owner(self, status: SlipStatus, identified_account: bytes | None) -> bytes | None:
         """Return the account that owns a slip in the database: the one that the prescription names, that the caller
