@@ -10,7 +10,7 @@ from consilium.applications.trials.database import schema as trials
 from consilium.applications.trials.database.tables import LogTables
 from consilium.applications.trials.database.values import Asked, Person
 from consilium.gateway.audit import log
-from consilium.gateway.staff import handovers
+from consilium.gateway.staff import draft_store, handovers
 from consilium.ledger.errors import Refused
 
 ADA, BEA = b"a" * 16, b"b" * 16
@@ -83,3 +83,11 @@ def test_a_handover_keeps_the_other_patients_notes(database):
     assert database.keys.of_patient(database.patient_ref(ADA)) is None
     with pytest.raises(Refused, match=r"database\.erased"):
         store.give(giver, handovers.Asked(taker.hex(), notes[:1]), 0)
+
+
+def test_a_refused_draft_about_several_patients_creates_no_key(database):
+    store = draft_store.DraftStore(database, "draft", draft_store.Limits(60, 1_000, 1, 1))
+    database.erase(ADA, [draft_store.SCHEMA])
+    with pytest.raises(Refused, match=r"database\.erased"):
+        store.put(b"d" * 16, "handover", f'["{ADA.hex()}", "{BEA.hex()}"]'.encode())
+    assert database.keys.of_patient(database.patient_ref(ADA)) is None

@@ -109,6 +109,7 @@ def save_item(
     patient_refs = [database.patient_ref(bytes.fromhex(patient_id)) for patient_id in patient_ids]
     layers: Sequence[PatientRef | None] = patient_refs[:LAYERS_MAX] if patient_refs else (None,)
     if len(patient_refs) > 1:
+        transaction.require_admitted(MENTIONS, patient_refs)  # A refusal would not undo the new keys.
         database.keys.create(patient_refs[:LAYERS_MAX])
     ciphertext = msgspec.msgpack.encode((subject, content))
     for patient_ref in layers:
