@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.readers.cda import documents
 from tests.unit.ingest.sources import NORA, Sources, export, hl7, observation, person, report
 
 SODIUM = "2951-2"
@@ -114,3 +116,52 @@ async def test_a_newborn_is_named_once_and_not_by_her_twins_placeholder(sources)
     await sources.file(export(NORA))
     with pytest.raises(Refused, match=r"bundle\.person_differs"):
         await sources.file(export(person(given="Cora")))
+
+
+async def test_a_middle_initial_does_not_match_the_twins_given_name(sources):
+    await sources.rest(person(given="Nora C."))
+    await sources.mllp(result(131, "Gale^Cora"), result(132, "Gale^Cora^N"), result(140, "Gale^Nora"))
+    await sources.mllp(result(133, "Gale^Cora^N"))
+    assert await sources.values() == [140]
+
+
+async def test_ordinary_spellings_of_the_patients_name_are_not_held(sources):
+    await sources.rest(person(given="Nóra Marie"))
+    spellings = (
+        "GALE^NORA",
+        "Gale^Nora^M",
+        "Gale^N",
+        "Nora^Gale",
+        "Gale^Nora^NMN",
+        "Gale-Berg^Nora",
+        "Gail^Nora",
+    )
+    await sources.mllp(*(result(value, name) for value, name in enumerate(spellings)))
+    assert (await sources.values(), held_codes(sources)) == (list(range(len(spellings))), [])
+
+
+@pytest.mark.parametrize("source", ["FHIR", "ADT", "file"])
+async def test_a_fhir_file_of_results_does_not_rename_the_chart(sources, source):
+    await register(sources, source)
+    married = person(family="Holm") | {"id": "lab7"}
+    for _ in range(2):
+        (imported,) = await sources.file(export(married, observation("sodium", 140, subject="lab7")))
+        await sources.drain()
+        assert "results cannot change a chart's family name: 1" in repr(imported)
+    assert (await sources.values(), await names(sources)) == ([140], {("Nora", "Gale")})
+    await sources.file(export(married))
+    assert ("Nora", "Holm") in await names(sources)
+
+
+async def test_the_source_that_registered_the_patient_renames_her_beside_a_result(sources):
+    await register(sources, "file")
+    await sources.file(export(person(family="Holm"), observation("sodium", 140)))
+    assert await names(sources) == {("Nora", "Holm")}
+
+
+async def test_a_c_cda_document_of_results_does_not_rename_the_chart(sources):
+    await sources.file(documents.document(documents.SECTIONS[:1]))
+    await sources.drain()
+    results = documents.document([documents.SECTIONS[4]])
+    (imported,) = await sources.file(re.sub("<family>[^<]*", "<family>Holm", results, count=1))
+    assert "results cannot change a chart's family name: 1" in repr(imported)

@@ -57,6 +57,31 @@ from consilium.ledger.errors import Refused
 
 LASTING_ID_CHARS: Final = 20
 
+_RESULT_KINDS: Final = frozenset({"DiagnosticReport", "Observation"})
+_RESULT_CONTEXT_KINDS: Final = frozenset(
+    {
+        *(
+            "Binary",
+            "Composition",
+            "Device",
+            "DocumentReference",
+            "Encounter",
+            "ImagingStudy",
+            "Location",
+            "Media",
+        ),
+        *(
+            "Organization",
+            "Patient",
+            "Practitioner",
+            "PractitionerRole",
+            "Provenance",
+            "ServiceRequest",
+            "Specimen",
+        ),
+    }
+)
+"""The resource types that accompany results in a laboratory's or a radiologist's report."""
 _UNCONDITIONAL: Final = Condition()
 _UNVERSIONED: Final = SourceVersion()
 _OMITTED_ALLERGY: Final = (
@@ -120,6 +145,7 @@ class DeduplicationResult:
         restored: The number of known resources that are recorded again, because no node has their envelopes.
         moved: The number of resources that were withdrawn from another patient's chart.
         unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
+        renaming: The number of Patients that were skipped, because they came with results and had another name.
         completed: The new versions that keep content from their previous version, and therefore its categories.
         wanted: The records whose content the comparison needs. The caller must read them and compare again.
     """
@@ -142,6 +168,7 @@ class DeduplicationResult:
     restored: int = 0
     moved: int = 0
     unwithdrawn: int = 0
+    renaming: int = 0
     completed: set[bytes] = field(default_factory=set)
     wanted: set[bytes] = field(default_factory=set)
 
@@ -186,6 +213,11 @@ class DeduplicationResult:
         notes = (
             (self.restored, "records that no node had any more, and that were restored as new versions: {}"),
             (self.older, "records skipped because a newer version was already imported: {}"),
+            (
+                self.renaming,
+                "Patients skipped because results cannot change a chart's family name: {}. If the name has "
+                "changed, import the Patient alone",
+            ),
             (
                 self.erased,
                 "records skipped because they were erased after an earlier import: {}. Use --again to import "
@@ -310,6 +342,8 @@ class RecordDeduplicator:
             for name in arrival.version.replaces
         }
         pairs, reports = self._pair_conversions(arrivals), []
+        kinds = {arrival.new.kind for arrival in arrivals} - _RESULT_CONTEXT_KINDS
+        has_only_results = bool(kinds) and kinds <= _RESULT_KINDS
         for position, arrival in enumerate(arrivals):
             if arrival.new.record in recorded_ids:
                 changes.duplicates += 1
@@ -320,6 +354,10 @@ class RecordDeduplicator:
                 self._skip(arrival, None, is_older=True)
             elif (registered_patient := self._patient_renamed_by(arrival)) is not None:
                 self._skip(arrival, registered_patient, is_older=True)
+            elif has_only_results and (registered_patient := self._patient_with_other_family_name(arrival)):
+                self._skip(arrival, registered_patient, is_older=True)
+                changes.older -= 1  # It has a warning of its own.
+                changes.renaming += 1
             elif arrival.new.kind == "DiagnosticReport" and arrival.new.group:
                 reports.append(position)
             else:
@@ -492,8 +530,7 @@ class RecordDeduplicator:
         new = arrival.new
         if new.kind != "Patient" or arrival.version.sent_ms != BEFORE_ANY_ADT_MS:
             return None
-        resource = arrival.resource
-        if resource.get("deceasedBoolean") is True or "deceasedDateTime" in resource:
+        if _is_deceased(resource := arrival.resource):
             return None
         for versions in filter(None, reversed(self._index.resources)):
             newest = versions[-1]
@@ -503,6 +540,30 @@ class RecordDeduplicator:
                 continue
             stored_name = _leading_name(self._resource(newest) or {})
             if any(stored_name) and stored_name != _leading_name(resource):
+                return last_record(versions)
+        return None
+
+    def _patient_with_other_family_name(self, arrival: _Incoming) -> RecordFingerprint | None:
+        """Return the chart's Patient if the Patient of a FHIR file or a C-CDA document has another family name.
+
+        The source that registered the patient may update its own Patient. So may a FHIR server or client, whose queued
+        changes have a seed, and share a batch with results only by chance.
+        """
+        new = arrival.new
+        if new.kind != "Patient" or arrival.version.sent_ms or (self._seed and not new.source):
+            return None
+        patients = [
+            versions
+            for versions in self._index.resources
+            if versions and versions[-1].kind == "Patient" and not _is_retracted(versions[-1])
+        ]
+        if not patients or _is_deceased(resource := arrival.resource):
+            return None
+        if not new.source and _has_identity(arrival) and self._index.find(new.name) is patients[0]:
+            return None
+        new_name = _family_name(resource)
+        for versions in reversed(patients):
+            if new_name and _family_name(self._resource(versions[-1]) or {}) not in ("", new_name):
                 return last_record(versions)
         return None
 
@@ -1215,6 +1276,14 @@ def _leading_name(patient: Mapping[str, Any]) -> list[Any]:
     """Return the parts of the name that a Patient lists first."""
     name: Mapping[str, Any] = next(iter(patient.get("name") or ()), {})
     return [name.get(part) for part in ("family", "given", "text")]
+
+
+def _family_name(patient: Mapping[str, Any]) -> str:
+    return str(_leading_name(patient)[0] or "").casefold()
+
+
+def _is_deceased(patient: Mapping[str, Any]) -> bool:
+    return patient.get("deceasedBoolean") is True or "deceasedDateTime" in patient
 
 
 def _is_retracted(fingerprint: RecordFingerprint) -> bool:

@@ -65,6 +65,8 @@ _TITLES: Final = frozenset(
         *("mlle", "sr", "sra", "srta", "sig", "dott", "dhr", "mevr"),
     }
 )
+_NO_MIDDLE_NAME: Final = frozenset({"nmi", "nmn"})
+"""The abbreviations that some registration systems put in place of a missing middle name or initial."""
 _NEWBORN_WORDS: Final = ("baby", "babyboy", "babygirl", "boy", "girl", "infant", "newborn")
 _NO_NAMES: Final = frozenset(
     {
@@ -214,6 +216,7 @@ def _names(patient: Mapping[str, Any], salt: bytes) -> tuple[Name, ...]:
     hashed_names: dict[Name, None] = {}
     for human_name in full_names[:NAMES_MAX]:
         given = [text for text in human_name.get("given", []) if text]
+        given[1:] = [text for text in given[1:] if text.casefold() not in _NO_MIDDLE_NAME]
         for parts in ([*given, human_name.get("family") or ""], [human_name.get("text") or ""]):
             name = _name(parts, salt)
             if name is not None:
@@ -263,6 +266,8 @@ def _share_a_name(stored_traits: Traits, incoming_traits: Traits) -> bool:
 
 def _covers(full_name: Name, partial_name: Name) -> bool:
     """Return whether each word of `partial_name` matches a word of `full_name`, in full or by initial."""
+    if _leads_with_own_word(full_name, partial_name) and _leads_with_own_word(partial_name, full_name):
+        return False  # A middle initial must not match a twin's given name, as in Ava E. Lund and Eva Lund.
     unmatched_words = list(full_name.words)
     for word in sorted(partial_name.words, key=lambda name_word: name_word.single):
         match = next(
@@ -279,6 +284,12 @@ def _covers(full_name: Name, partial_name: Name) -> bool:
             return False
         unmatched_words.remove(match)
     return True
+
+
+def _leads_with_own_word(name: Name, other_name: Name) -> bool:
+    """Return whether a name begins with a full word that the other name lacks."""
+    first_word = name.words[0]
+    return not first_word.single and all(word.whole != first_word.whole for word in other_name.words)
 
 
 def _salted_hash(salt: bytes, domain: str, text: str) -> bytes:
