@@ -97,6 +97,7 @@ if TYPE_CHECKING:
     from consilium.client.witnessing.verification import Witnessed, verify_witnessed
     from consilium.contracts import registry
     from consilium.contracts.registry import CONTRACTS, Registry, operation
+    from consilium.runtime.transient_errors import is_permanent_error
 else:
     __getattr__ = lazy_exports(__name__)
 
@@ -180,6 +181,7 @@ __all__ = [
     "in_parts",
     "institutions_of",
     "is_erased",
+    "is_permanent_error",
     "kept_out",
     "lacks_reason",
     "letter_digest",

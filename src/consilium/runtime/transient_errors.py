@@ -37,6 +37,11 @@ def is_node_error(refusal: Refused) -> bool:
     return refusal.code.partition(".")[0] in AREAS or refusal.code in CODES
 
 
+def is_permanent_error(refusal: Refused) -> bool:
+    """Return whether a node failed to serve a call because of its content, so that a retry would fail too."""
+    return refusal.code in PERMANENT_CODES
+
+
 def is_transient_error(refusal: Refused) -> bool:
     """Return whether the same call may succeed later, so that a write should wait."""
-    return is_node_error(refusal) and refusal.code not in PERMANENT_CODES
+    return is_node_error(refusal) and not is_permanent_error(refusal)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from consilium.applications.claims import client, contract
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownCover
-from consilium.client import Session
+from consilium.client import Session, is_permanent_error
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ async def recover(
         try:
             text = await client.bill_of(session, view, claim_id)
         except Refused as refusal:
-            if refusal.code.startswith("rpc."):
+            if refusal.code.startswith("rpc.") and not is_permanent_error(refusal):
                 raise
             continue
         claim = KnownClaim(claim_id, view.look, session.identity, view.payer, number, text, None)

@@ -24,7 +24,7 @@ from consilium.applications.claims.model.drafts import draft_number_in
 from consilium.applications.claims.workflows import shared_cards
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
-from consilium.client import Bookmark, EventCursor, Session, in_parts
+from consilium.client import Bookmark, EventCursor, Session, in_parts, is_permanent_error
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 FETCHED_MAX: Final = 64
@@ -100,7 +100,7 @@ def _recording_failure(object_id: bytes, sync_result: SyncResult) -> Iterator[No
     try:
         yield
     except Refused as refusal:
-        if refusal.code.startswith("rpc."):
+        if refusal.code.startswith("rpc.") and not is_permanent_error(refusal):
             raise
         sync_result.unread[object_id] = refusal
 

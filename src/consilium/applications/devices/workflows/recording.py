@@ -34,6 +34,7 @@ from consilium.client import (
     Together,
     corrections,
     import_records,
+    is_permanent_error,
     new_id,
 )
 from consilium.database import TRANSIENT
@@ -185,7 +186,9 @@ async def _complete(
 def _is_outage(refusal: Refused) -> bool:
     if refusal.code in TRANSIENT:
         return True
-    return not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in OUTAGE_PREFIXES
+    if isinstance(refusal, RefusedByLedger) or is_permanent_error(refusal):
+        return False
+    return refusal.code.partition(".")[0] in OUTAGE_PREFIXES
 
 
 class _DayOutbox(NamedTuple):

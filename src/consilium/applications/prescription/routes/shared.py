@@ -16,7 +16,7 @@ from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
-from consilium.client import is_erased
+from consilium.client import is_erased, is_permanent_error
 from consilium.formats import strict
 from consilium.ledger.api import Refused
 
@@ -109,7 +109,8 @@ async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]
     try:
         await context.file(*resources)
     except Refused as refusal:
-        if not _TRANSIENT.isdisjoint((refusal.code, refusal.code.partition(".")[0])):
+        is_final = is_permanent_error(refusal) or refusal.code == "database.erased"
+        if not is_final and not _TRANSIENT.isdisjoint((refusal.code, refusal.code.partition(".")[0])):
             raise
         strict.note(
             f"The operation succeeded, but the chart rejected its entry: {refusal.code}: {refusal.words}"
