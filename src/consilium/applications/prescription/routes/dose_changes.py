@@ -13,11 +13,13 @@ from consilium.appkit import Context
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import renewals
-from consilium.applications.prescription.model.document import Text
+from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.model.document import Prescription, Text
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import cancellations
 from consilium.applications.prescription.routes.shared import is_readable, saved_slips_of
 from consilium.applications.prescription.workflows import chart_entries, fhir_export
+from consilium.applications.prescription.workflows.status_text import state_of
 from consilium.formats import strict, values
 from consilium.ledger.api import Refused
 
@@ -42,16 +44,9 @@ async def outdated_prescriptions(context: Context, patient: bytes | None, new_te
     old_dosage, old_prescription = _dosage_of(prior.text), prior.text.prescription
     if old_dosage == _dosage_of(new_text):
         return []
-    time_ms = await context.session.tip_ms()
     outdated = [prior]
-    for saved_slip in saved_slips:
-        summary, slip = saved_slip.seen, saved_slip.slip()
-        if summary is None or not summary.is_open or summary.until_ms <= time_ms:
-            continue
-        is_same_medication = summary.medicine == old_prescription.medicine or not set(
-            summary.products
-        ).isdisjoint(old_prescription.products)
-        if not is_same_medication or chart_entries.order_id(slip) in prior_ids:
+    for slip in _open_slips_like(old_prescription, saved_slips, await context.session.tip_ms()):
+        if chart_entries.order_id(slip) in prior_ids:
             continue
         status = await _own_prescription(context, slip)
         if (
@@ -84,6 +79,48 @@ async def stop_all(context: Context, patient: bytes, outdated: Sequence[SlipStat
                 "A pharmacy holds the earlier prescription, and can no longer dispense it. "
                 "Ask the pharmacy to cancel it, and give the patient the new one."
             )
+
+
+async def note_other_dosages(context: Context, patient: bytes, new_text: Text) -> None:
+    """Tell the prescriber of this institution's valid prescriptions of the same medication with another dosage.
+
+    A new order ends none of them, because it may be meant in addition, such as an evening dose.
+    """
+    saved_slips, new_dosage = await saved_slips_of(context, patient), _dosage_of(new_text)
+    for slip in _open_slips_like(new_text.prescription, saved_slips, await context.session.tip_ms()):
+        try:
+            status = await client.show(context.session, slip)
+        except Refused as refusal:
+            if not refusal.code.startswith("prescription."):
+                raise
+            continue
+        if (
+            status.state.clinic == context.session.identity
+            and state_of(status, await context.session.tip_ms()) in ("issued", "claimed")
+            and status.text is not None
+            and _dosage_of(status.text) != new_dosage
+            and await is_readable(context.desk, status)
+        ):
+            strict.note(
+                "An earlier prescription of this medication has another dosage, and can still be dispensed. "
+                "If the new one replaces it, cancel it in the chart."
+            )
+            return
+
+
+def _open_slips_like(prescription: Prescription, saved_slips: Sequence[Kept], time_ms: int) -> list[View]:
+    """Return the slips for the same medication that were valid when this institution last saw them."""
+    return [
+        saved_slip.slip()
+        for saved_slip in saved_slips
+        if (summary := saved_slip.seen) is not None
+        and summary.is_open
+        and summary.until_ms > time_ms
+        and (
+            summary.medicine == prescription.medicine
+            or not set(summary.products).isdisjoint(prescription.products)
+        )
+    ]
 
 
 async def _own_prescription(context: Context, slip: View) -> SlipStatus | None:

@@ -211,6 +211,8 @@ async def sign(context: Context, request: Request) -> Response:
             await _answer_refill_request(context, draft)
     if draft.patient is not None:  # This needs the other slips' locks, which can be the one above.
         await dose_changes.stop_all(context, draft.patient, outdated)
+        if not is_ended:
+            await dose_changes.note_other_dosages(context, draft.patient, issued_text)
     token = (
         {"identifier": [{"system": TOKEN_SYSTEM, "value": slip.code}]} if isinstance(slip, slips.Slip) else {}
     )

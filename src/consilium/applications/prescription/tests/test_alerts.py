@@ -60,6 +60,13 @@ async def _choose_drug(page: Page, text: str, name: str) -> None:
     await page.get_by_role("button", name=name).click()
 
 
+async def _change_dosage(page: Page, unit: str) -> None:
+    await page.get_by_role("button", name="Change the dosage").click()
+    await page.locator("[name=dose]").fill("2")
+    await page.locator("[name=doseUnit]").select_option(unit)
+    await page.get_by_label("How often").select_option(label="Once a day")
+
+
 async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     page, (name,) = visitor.page, demo.codes("doctor")
     sign = page.get_by_role("button", name="Sign and prescribe")
@@ -106,6 +113,19 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     )
     await sign.click()
     await page.get_by_text("Amoxicillin 500 mg is prescribed.").wait_for()
+
+    # A change of dosage ends the first prescription, and the form says so before the signature.
+    await page.get_by_role("button", name="Close", exact=True).click()
+    await page.get_by_role("button", name="Refill: Amoxicillin 500 mg").first.click()
+    await _change_dosage(page, "capsule")
+    await page.get_by_label("The patient has tolerated this before").check()
+    await page.get_by_text("Signing ends the earlier prescription").wait_for()
+    await expect(page.get_by_text("was written elsewhere")).to_have_count(0)
+    await sign.click()
+    await page.get_by_text("Amoxicillin 500 mg is prescribed.").wait_for()
+    await demo.wait_level()
+    status = await client.show(demo.network.session(DemoSite.HOSPITAL), slips.read(code))
+    assert status.state.state in ("cancelled", "replaced")
 
     await page.get_by_role("button", name="Next prescription").click()
     await _choose_drug(page, "Herbal drops", "Use as free text")
@@ -189,6 +209,11 @@ async def _with_imported_warfarin(demo: Demo, visitor: Visitor, folder: Path) ->
     await pick_patient(page, patient.name, patient.name)  # This fails if two matches have the name.
     await _choose_drug(page, "ibu 600", "Ibuprofen 600 mg")
     await page.get_by_role("heading", name=INTERACTION).wait_for()
+
+    await page.get_by_role("button", name="Close", exact=True).click()
+    await page.get_by_role("button", name="Refill: Warfarin 5 mg").click()
+    await _change_dosage(page, "tablet")
+    await page.get_by_text("was written elsewhere").wait_for()
 
     await page.get_by_role("button", name="Close", exact=True).click()
     await page.get_by_role("button", name="Refill: Cetirizine 10 mg").click()

@@ -452,7 +452,35 @@ async def test_a_change_of_dosage_suspends_a_prescription_that_a_pharmacy_holds(
     (entry,) = await chart(town.ehr, patient, "MedicationRequest", 1)
     changed = await refilled(town, patient, entry, "Two capsules three times a day.")
     assert "A pharmacy holds the earlier prescription" in changed.text
+    assert "can still be dispensed" not in changed.text
     assert (await town.counter.post(DISPENSE, token)).code == "prescription.on_hold"
+
+
+async def test_a_change_of_dosage_ends_a_colleagues_prescription(town: Any) -> None:
+    colleague = await town.practice.service("prescription.prescribe", scope="system/*.cruds")
+    board = town.cluster.session(2)
+    await client.accredit(board, colleague.wallet.identity, "prescribe", board.clock_ms + 365 * DAY_MS)
+    patient = await town.practice.patient("Lise", "Meitner")
+    own = SimpleNamespace(**vars(town) | {"ada": patient, "ehr": colleague})
+    token = parameters(token=await signed(own, await drafted(own, chart=True)))
+    (entry,) = await chart(town.ehr, patient, "MedicationRequest", 1)
+    changed = await refilled(town, patient, entry, "Two capsules three times a day.")
+    assert "arlier prescription" not in changed.text
+    assert (await town.counter.post(DISPENSE, token)).code == "prescription.replaced"
+
+
+async def test_a_new_order_with_another_dosage_names_the_prescription_that_stays_valid(town: Any) -> None:
+    patient = await town.practice.patient("Emmy", "Noether")
+    is_warned = []
+    for dosage in ("One capsule a day.", "One capsule a day.", "Two capsules a day."):
+        request = order(patient, town.session.clock_ms, dosageInstruction=[{"text": dosage}])
+        body = parameters(request=request, chart=True, **{"not-duplicate": "The patient is travelling."})
+        (task,) = of_type((await town.ehr.post(DRAFT, body)).json, "Task")
+        body = signature(task, town.ehr.wallet, town.session.chain_id)
+        reply = await town.ehr.post(f"/fhir/Task/{task['id']}/$sign", body)
+        assert reply.status == 200, reply.text
+        is_warned.append("can still be dispensed" in reply.text)
+    assert is_warned == [False, False, True]
 
 
 async def test_a_refill_says_that_an_order_from_another_system_cannot_be_ended(town: Any) -> None:
