@@ -19,11 +19,20 @@ pytestmark = [
 DOCUMENT_BYTES = int(9.3 * 2**20)
 
 
-async def test_a_large_document_and_a_later_allergy_are_recorded():
-    async with LocalCluster(3) as cluster, gateway_of(cluster, 0) as gateway:
+@pytest.mark.parametrize(
+    ("document_bytes", "settings"),
+    [
+        pytest.param(DOCUMENT_BYTES, None, id="default limit"),
+        pytest.param(
+            3 * 2**20, {"rpc": {"body_bytes_max": 2**20}}, id="lowered limit", marks=pytest.mark.extended
+        ),
+    ],
+)
+async def test_a_large_document_and_a_later_allergy_are_recorded(document_bytes, settings):
+    async with LocalCluster(3, settings=settings) as cluster, gateway_of(cluster, 0) as gateway:
         ehr, patient = await gateway.service(scope="system/*.cruds"), await gateway.patient("Bea", "Example")
         subject = {"reference": f"Patient/{patient.hex()}"}
-        pdf = base64.b64encode(b"%PDF-1.4\n%" + os.urandom(DOCUMENT_BYTES)).decode()
+        pdf = base64.b64encode(b"%PDF-1.4\n%" + os.urandom(document_bytes)).decode()
         content = [{"attachment": {"contentType": "application/pdf", "data": pdf}}]
         active = {
             "system": "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical",

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 from aiohttp import web
 
-from consilium.client.rpc import streaming
+from consilium.client.rpc import RpcClient, streaming
 from consilium.client.rpc.streaming import (
     download,
     get_envelope,
@@ -139,3 +139,14 @@ async def test_uploads_and_downloads_time_out_on_an_unresponsive_server(
         with pytest.raises(Refused, match=r"rpc\.timeout"):
             await upload(url, "/vault/00", "t", pieces(b"a", b"b"))
         over.set()
+
+
+@pytest.mark.parametrize("size_bytes", [100_000, 12 * 2**20])
+async def test_a_proxy_that_refuses_an_envelope_in_both_forms_causes_a_permanent_error(size_bytes) -> None:
+    async def refusing(_: web.BaseRequest) -> web.StreamResponse:
+        return web.Response(status=413, text="<html>Request Entity Too Large</html>")
+
+    async with answering(refusing) as url, RpcClient(url, "secret") as rpc:
+        with pytest.raises(Refused) as refused:
+            await rpc.put_envelopes([bytes(size_bytes)])
+    assert refused.value.code == "rpc.request_too_large"

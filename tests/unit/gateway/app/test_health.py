@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from consilium.cli.doctor import database_checks
 from consilium.gateway.app.health import GatewayHealth
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.ingest import backlog
@@ -52,5 +53,12 @@ async def test_stuck_writes_are_reported_but_leave_the_gateway_healthy(opened, m
     async with opened(records=False) as hospital:
         await hospital.road.take(delivery(ADA))
         assert await report(hospital.database) == (True, None)
+        node = SimpleNamespace(config=hospital.database.config)
+        assert not list(database_checks.backlog(node))
         monkeypatch.setattr(backlog, "wall_ms", lambda: wall_ms() + backlog.STUCK_AFTER_MS + 1)
         assert await report(hospital.database) == (True, 1)
+        (finding,) = database_checks.backlog(node)
+        assert (finding.code, finding.detail) == (
+            "receiving.stuck",
+            "1 of 1 have waited for more than 10 minutes",
+        )
