@@ -127,7 +127,10 @@ def owners_in(
         parameters = _parameters_by_statement[statement] = _parameters_of(statement)
     rows = [values] if isinstance(values, Mapping) else values or ()
     return parameters.literals.union(
-        owner for name in parameters.names for row in rows if isinstance(owner := row.get(name), bytes)
+        PatientRef(owner)
+        for name in parameters.names
+        for row in rows
+        if isinstance(owner := row.get(name), bytes)
     )
 
 
