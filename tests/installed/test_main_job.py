@@ -114,6 +114,11 @@ async def share_and_erase(terminal, author, reader, patient_id, delivery):
         return lambda: doctor.values(patient_id, delivery.loinc_code)
 
     await eventually(measurements(author), lambda values: delivery.value in values)
+    without_reason = {"Authorization": reader.http.headers["Authorization"]}
+    async with aiohttp.request(
+        "GET", f"{reader.fhir}/Patient/{patient_id}", headers=without_reason
+    ) as response:
+        assert "gateway.reason_required" in await response.text(), "only strict mode asks for a reason"
     assert await measurements(reader)() == []
 
     wallet = f"--node {HOSPITAL} --wallet {patient_id}.wallet"
@@ -135,6 +140,8 @@ async def share_and_erase(terminal, author, reader, patient_id, delivery):
 
     erasure = await terminal.as_person(f"erasure request {wallet} --basis consent-withdrawn --yes")
     await eventually(measurements(author), lambda values: values == [])
+    records = await terminal.consilium(f"records list --node {HOSPITAL} --patient {patient_id}")
+    assert {record["erased"] for record in records} == {True}
 
     async def new_certificate():
         (terminal.folder / "certificate").unlink(missing_ok=True)
