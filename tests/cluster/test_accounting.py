@@ -31,7 +31,7 @@ from consilium.contracts.access.accounting import (
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.module_cluster import MODULE_LOOP, cluster as cluster, module_cluster as module_cluster
 
-pytestmark = [pytest.mark.cluster, MODULE_LOOP]
+pytestmark = [pytest.mark.cluster, MODULE_LOOP, pytest.mark.extended]
 
 TIMEOUT_S = 90.0
 PASSPHRASE = "a passphrase for tests"

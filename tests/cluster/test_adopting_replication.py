@@ -27,7 +27,7 @@ from tests.cluster.desk import Desk
 from tests.cluster.resharing_fixtures import PASSPHRASE, PATIENT, wait_repaired
 from tests.support.copying import released
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.extended]
 
 HEADER = HeaderFields("Observation", "1", "text/plain")
 HOUR_MS = 3_600_000

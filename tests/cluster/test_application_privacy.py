@@ -15,7 +15,7 @@ from tests.cluster.application_privacy_fixtures import claim
 from tests.cluster.desk import Desk
 from tests.cluster.own_records_fixtures import PASSPHRASE, committed
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 CLINIC, OTHER, INSURER = 0, 1, 3
 

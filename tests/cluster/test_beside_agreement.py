@@ -11,8 +11,12 @@ import threading
 import time
 from pathlib import Path
 
+import pytest
+
 from consilium.runtime.signals import END_WITHIN_S
 from consilium.testkit.local_cluster import LocalCluster
+
+pytestmark = pytest.mark.extended
 
 COMMIT_S = 10.0
 STUCK = (sys.executable, "-P", str(Path(__file__).with_name("stuck.py")), "node", "start")

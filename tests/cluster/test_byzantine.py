@@ -21,7 +21,7 @@ from tests.cluster.byzantine_fixtures import key_of, lies, sides, with_liar
 from tests.cluster.chains import common_chain
 from tests.cluster.load import RESUME_S_MAX, Load, stands
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 STANDSTILL_S = 4.0
 """Several view changes long."""

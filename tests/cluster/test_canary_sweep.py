@@ -40,6 +40,8 @@ from tests.cluster.founded_network import command
 from tests.cluster.own_records_fixtures import PASSPHRASE
 from tests.support.servers.notification_servers import notification_servers
 
+pytestmark = pytest.mark.extended
+
 DISCLOSURES = {
     ("claims", "HPAYMT"),
     ("claims", "PATRQT"),

@@ -15,7 +15,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import WARD, Desk
 from tests.cluster.emergencies import until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 OTHER, COURT = 1, 2
 """The last two issue credentials, the last is an authority."""

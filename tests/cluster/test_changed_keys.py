@@ -28,7 +28,7 @@ from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.load import RESUME_S_MAX, Load
 from tests.support.servers.certificates import self_signed
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 CHANGED = 0
 WAIT_S = 60.0

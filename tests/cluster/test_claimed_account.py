@@ -11,7 +11,7 @@ from tests.cluster.backup_fixtures import consilium
 from tests.cluster.desk import Desk
 from tests.unit.ingest.sources import NORA, export, observation, person
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def test_the_hospital_drops_the_secrets_of_a_claimed_account(tmp_path, monkeypatch):

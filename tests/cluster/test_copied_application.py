@@ -7,7 +7,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.copying import PROJECT, program_with
+
+pytestmark = pytest.mark.extended
 
 NAME = "remedy"
 

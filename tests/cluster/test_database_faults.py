@@ -28,7 +28,7 @@ from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 from tests.unit.gateway.subscriptions.desk import hook
 from tests.unit.ingest.readers.hl7v2 import messages
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.extended]
 
 WRITERS_LOCK = _ADVISORY_LOCKS[None]
 

@@ -34,7 +34,12 @@ from tests.conformance import tools
 from tests.unit.formats.decision_support import examples
 from tests.unit.formats.decision_support.examples import allergy, order, phenotype, status, taken
 
-pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.timeout(300),
+    pytest.mark.extended,
+]
 
 NORTH, SOUTH, ISSUER_NODE = 0, 1, 2
 ISSUER = "https://ehr.example"

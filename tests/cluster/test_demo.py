@@ -19,7 +19,7 @@ from consilium.testkit.cluster import processes
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.demo_fixtures import COLUMNS, environment, home as home, run
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
 
 STOP_TIMEOUT_S = 60
 ERROR_BYTES_MAX = 65_536

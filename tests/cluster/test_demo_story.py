@@ -10,6 +10,8 @@ from consilium.cli.demo import network, story
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 
+pytestmark = pytest.mark.extended
+
 
 async def test_the_access_log_is_not_read_from_a_node_that_lags(tmp_path, monkeypatch):
     revoke = story.consenting.revoke

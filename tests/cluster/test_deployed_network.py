@@ -19,6 +19,8 @@ from tests.cluster.endpoint import Endpoint, endpoint_at
 from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.cluster.founded_network import command, founded, session_at
 
+pytestmark = pytest.mark.extended
+
 Hospitals = dict[str, Path]
 
 

@@ -24,7 +24,7 @@ from tests.cluster.quorum_recovery_fixtures import CONFIRM, RECOVER, Operators
 from tests.cluster.runbook_fixtures import blocks
 from tests.cluster.workload import PATIENTLY, writing
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2_400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2_400), pytest.mark.extended]
 
 SET_UP, LOST_DISK, DEPARTED = "Set up backups", "Lost disk", "After leaving"
 SECTIONS = (SET_UP, LOST_DISK, FINISH, REMOVE, DEPARTED, RECOVER, CONFIRM)

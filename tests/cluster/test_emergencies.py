@@ -21,7 +21,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain
 from tests.cluster.emergencies import RECORDS, Person, admit, employ, now_ms, until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
 
 HOUR_MS = 3_600 * 1_000
 WARD, HOME, REVIEWER, ISSUER = 0, 1, 2, 3

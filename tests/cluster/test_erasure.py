@@ -55,7 +55,7 @@ from tests.cluster.erasure_fixtures import (
 )
 from tests.cluster.erasure_needles import Needles
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 TEST_TIMEOUT_S = 600
 HOLDERS = (0, 1, 2)

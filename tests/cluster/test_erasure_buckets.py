@@ -38,7 +38,7 @@ from tests.cluster.erasure_needles import Needles
 
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 pytest.importorskip("moto", reason="moto's server is not installed")
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 STUDY_BYTES = PART_BYTES + 500_000
 """Two parts of an upload."""

@@ -24,7 +24,7 @@ from tests.cluster.export_fixtures import (
 )
 from tests.cluster.own_records_fixtures import PASSPHRASE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 def load(folder, name):

@@ -30,7 +30,7 @@ from tests.cluster.load_balancer import balanced_endpoint_of
 from tests.support.databases import REPLICATION_SETTINGS, running_postgresql
 from tests.unit.ingest.readers.hl7v2 import messages
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900), pytest.mark.extended]
 
 SWITCHOVERS, CRASHES = 10, (2, 5, 8)
 PATIENTLY = Retry(first_s=0.1, within_s=240)

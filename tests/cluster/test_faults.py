@@ -14,7 +14,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain, primary_of
 from tests.cluster.module_cluster import MODULE_LOOP, cluster as cluster, module_cluster as module_cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), MODULE_LOOP]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), MODULE_LOOP, pytest.mark.extended]
 
 STANDSTILL_S = 4.0
 """Several view changes long: whatever could be decided by two of four would be."""

@@ -19,7 +19,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.unit.node.fake_node import FakeNode, served
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 NORTH, SOUTH, WEST, EAST = range(4)
 HELD = (NORTH, SOUTH, WEST)

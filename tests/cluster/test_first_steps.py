@@ -4,6 +4,8 @@ import asyncio
 import json
 import re
 
+import pytest
+
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import load_config
 from consilium.config.strict import require_safe_node
@@ -11,6 +13,8 @@ from consilium.runtime.net.ports import Reservation
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.founded_network import Network, wait_healthy, wait_visible
 from tests.cluster.page_reader import PageReader
+
+pytestmark = pytest.mark.extended
 
 FIRST_NETWORK = "docs/tutorials/first-network.md"
 INSTALL = "docs/guides/operators/install.md"

@@ -16,7 +16,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import CLASSES
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
 
 HOME, FROZEN, READER = 0, 1, 2
 RAW = b'{"resourceType": "Observation"}'

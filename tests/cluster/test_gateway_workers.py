@@ -21,7 +21,7 @@ from tests.cluster.endpoint import endpoint_of
 from tests.cluster.fhir_endpoint_fixtures import HOSPITAL, Ward
 from tests.cluster.several_gateways_fixtures import result
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.extended]
 
 REQUEST_WORKERS = ("request-1", "request-2")
 WORKERS = (*REQUEST_WORKERS, "write-1")

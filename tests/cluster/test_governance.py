@@ -41,7 +41,7 @@ from consilium.testkit.cluster import folder as clusters
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 WAIT_S = 60.0
 POLL_S = 0.05

@@ -21,7 +21,7 @@ from tests.cluster.erasure_buckets_fixtures import (
 )
 from tests.cluster.erasure_fixtures import LARGE, SMALL, holds, never_served_until_gone, record, until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 
 async def succeeds(*arguments):

@@ -18,7 +18,7 @@ from tests.cluster.founded_network import wait_visible
 from tests.cluster.governance_commands_fixtures import run
 from tests.support.running import preloaded
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 WAIT_S = 60.0
 POLL_S = 0.2

@@ -31,7 +31,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.resharing_fixtures import wait_repaired
 from tests.cluster.runbook_fixtures import NAMES, SET_UP_BACKUPS, Operator, backup_status, blocks
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 HEADER = HeaderFields("Condition", "", "application/fhir+json", "", None, None, (), (), (), False)
 SENSITIVE = 1

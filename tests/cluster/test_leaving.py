@@ -18,7 +18,7 @@ from tests.cluster.quorum_recovery_fixtures import Operators, attempt, gauge
 from tests.cluster.runbook_fixtures import blocks
 from tests.cluster.workload import HEADER
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900), pytest.mark.extended]
 
 STAYING = NAMES[1:]
 

@@ -6,9 +6,13 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import Desk
+
+pytestmark = pytest.mark.extended
 
 NORTH, SOUTH, READER = 0, 1, 2
 

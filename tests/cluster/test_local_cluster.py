@@ -18,7 +18,7 @@ from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import PROGRAM, ProcessMark, running
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 OWNER = """
 import asyncio, sys

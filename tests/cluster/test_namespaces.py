@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.load import RESUME_S_MAX
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
 
 PROCESS = Path(__file__).with_name("apart.py")
 TIMEOUT_S = 200.0

@@ -19,7 +19,7 @@ from consilium.p2p.mesh import Address, Lane, Mesh, MeshPolicy
 from consilium.runtime.files import load_node_key
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 WAIT_S = 180.0
 COMMITS = 4

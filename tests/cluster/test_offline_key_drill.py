@@ -35,7 +35,7 @@ from tests.cluster.smart_login import log_in
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/operators/offline-key.md"
 HEADER = HeaderFields("Condition", "", "application/fhir+json", "", None, None, (), (), (), False)

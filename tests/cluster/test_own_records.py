@@ -18,7 +18,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.own_records_fixtures import PASSPHRASE, committed
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 RAW = [b'{"resourceType": "AllergyIntolerance"}', b'{"resourceType": "Condition"}']
 

@@ -21,7 +21,7 @@ from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.founded_network import wait_visible
 from tests.support.running import preloaded
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
 
 COMMAND = [sys.executable, "-P", "-m", "consilium.cli.main"]
 ENVIRONMENT = {

@@ -18,7 +18,7 @@ from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of
 from tests.portal.visitor import CHEAP, PASSPHRASE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 PULSE = Payload(
     b'{"resourceType":"Observation","status":"final","code":{"text":"Pulse"},"valueInteger":61}',

@@ -21,6 +21,8 @@ from tests.cluster.page_reader import PageReader
 from tests.support.plugin_packages import edit, site  # noqa: F401
 from tests.support.running.preloaded import CONSOLE_SCRIPT
 
+pytestmark = pytest.mark.extended
+
 PIP = ("-m", "pip", "--disable-pip-version-check", "--no-cache-dir")
 OFFLINE = ("--no-index", "--no-deps")
 TUTORIAL = "docs/tutorials/your-first-application.md"

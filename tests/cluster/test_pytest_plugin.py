@@ -12,6 +12,8 @@ import pytest
 
 from consilium.testkit.cluster.processes import ProcessMark
 
+pytestmark = pytest.mark.extended
+
 OPTIONS = """
 import pytest
 

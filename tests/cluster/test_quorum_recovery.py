@@ -36,7 +36,7 @@ from tests.cluster.snapshots_fixtures import SETTINGS, held
 from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
 from tests.support.copying import released
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900), pytest.mark.extended]
 
 
 VERIFIER = """

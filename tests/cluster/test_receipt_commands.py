@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from consilium.cli.main import app
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def run(*arguments: str, status: int = 0) -> Any:

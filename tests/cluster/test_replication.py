@@ -24,7 +24,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.backup_fixtures import consilium
 from tests.cluster.desk import Desk
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 HEADER = HeaderFields("Observation", "o", "application/fhir+json")
 POLL = Retry(first_s=0.05, max_s=0.5, within_s=60)

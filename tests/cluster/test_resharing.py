@@ -29,7 +29,7 @@ from tests.cluster.founded_network import command
 from tests.cluster.resharing_fixtures import PASSPHRASE, PATIENT, wait_repaired
 from tests.web.conftest import client, node_program, run_node, web_packages  # noqa: F401
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def lose_disk(cluster: LocalCluster, index: int) -> None:

@@ -22,7 +22,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.module_cluster import MODULE_LOOP, cluster as cluster, module_cluster as module_cluster
 
-pytestmark = [pytest.mark.cluster, MODULE_LOOP]
+pytestmark = [pytest.mark.cluster, MODULE_LOOP, pytest.mark.extended]
 
 WAIT_S = 60.0
 POLL_S = 0.05

@@ -26,7 +26,7 @@ from tests.cluster.subscriptions_fixtures import subscribed
 from tests.cluster.walkthroughs import Walker
 from tests.unit.gateway.subscriptions.desk import hook
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_200), pytest.mark.extended]
 
 QUERIES = {
     "accounts": ("balance", "holds", "statement --currency USD", "currencies"),

@@ -30,7 +30,7 @@ from tests.cluster.runbook_fixtures import (
 )
 from tests.cluster.server_room import CLOCK_FILE, FREE_FILE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 LINES_MAX = 25
 PROCESS = Path(__file__).parent / "server_room.py"

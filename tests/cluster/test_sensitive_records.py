@@ -11,7 +11,7 @@ import pytest
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 WARD, OTHER = 0, 1
 PASSPHRASE = "a sentence of several words"

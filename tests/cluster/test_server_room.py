@@ -22,6 +22,8 @@ from tests.cluster.server_room import CLOCK_FILE, HELD_FILE
 from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
 from tests.support.copying import released
 
+pytestmark = pytest.mark.extended
+
 PROCESS = Path(__file__).parent / "server_room.py"
 RAW = b'{"resourceType": "Observation"}'
 HOUR_MS = 3_600_000

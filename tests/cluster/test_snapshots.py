@@ -37,7 +37,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.newcomers import until_base
 from tests.cluster.snapshots_fixtures import SETTINGS, WAIT_S, held
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 POLL_S = 0.05
 

@@ -30,7 +30,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import Caller, Reply, gateway_of
 from tests.cluster.rotation import rotate_to
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.extended]
 
 RETRIES = Retry(first_s=0.2, max_s=1.0, within_s=120)
 

@@ -38,7 +38,7 @@ WAIT_S = 120.0
 PAUSE_S = 3.0
 """Between two transactions at a node: the load lasts for minutes, and leaves the cores to nodes that start."""
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.extended]
 
 
 async def outcome(cluster: LocalCluster, index: int) -> str:

@@ -27,7 +27,7 @@ from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.port import check_all
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 TIMEOUT_S = 60.0
 STUDY_MIB = 24

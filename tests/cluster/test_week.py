@@ -15,7 +15,7 @@ import pytest
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 CITY, NORTH, LABORATORY, STRANGER = range(4)
 MRN = "https://{}.example/mrn"

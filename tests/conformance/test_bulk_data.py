@@ -161,6 +161,7 @@ async def test_the_capability_statement_declares_the_export(client):
     assert {"name": "export", "definition": definition} in group["operation"]
 
 
+@pytest.mark.extended
 async def test_export_status_manifest_and_files_follow_the_specification(client, fhir_validator):
     client.is_running.clear()
     location = await client.start()

@@ -15,6 +15,7 @@ from tests.conformance import tools
 from tests.unit.formats.care_plans.examples import applied, cycles, read, schedule_of
 
 
+@pytest.mark.extended
 async def test_the_bundled_and_generated_plans_are_valid(fhir_validator):
     hypertension, diabetes = (read(EXAMPLES / f"{name}.json") for name in ("hypertension", "type-2-diabetes"))
     plans = (
@@ -28,6 +29,7 @@ async def test_the_bundled_and_generated_plans_are_valid(fhir_validator):
         await fhir_validator.check(encode(resource))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["KDN5", "options-example"])
 async def test_the_plan_of_a_public_example_is_valid(fhir_validator, name):
     path = tools.plan_definitions() / f"PlanDefinition-{name}.json"

@@ -1,5 +1,6 @@
 """HL7's validator accepts a response that approves a request under a published rule."""
 
+import pytest
 from msgspec.structs import replace
 
 from consilium.applications.claims.formats import fhir
@@ -9,6 +10,8 @@ from consilium.applications.claims.model import adjudication, reasons
 from consilium.applications.claims.tests.resources import HL7, coded, raw
 from consilium.applications.claims.tests.town import TODAY, billed, covered
 from consilium.applications.claims.tests.unattended_fixtures import plan_file, request
+
+pytestmark = pytest.mark.extended
 
 
 async def test_an_automatic_approval_is_valid(fhir_validator):

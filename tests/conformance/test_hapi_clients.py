@@ -3,9 +3,13 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from consilium.gateway.mllp.listener import Listener
 from tests.conformance.gateway import TOKEN, flag
 from tests.unit.gateway.mllp.conftest import Desk
+
+pytestmark = pytest.mark.extended
 
 HERE = Path(__file__).parent
 CALLS = 4 * 30 - 1

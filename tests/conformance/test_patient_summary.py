@@ -10,6 +10,8 @@ from consilium.testkit.synthetic.patients import generate_bundle
 from tests.conformance.validator import IPS_BUNDLE
 from tests.unit.gateway.endpoints import RECORDED_MS, chart_of
 
+pytestmark = pytest.mark.extended
+
 BASE = "https://north.example.net/fhir"
 ABOUT = {"reference": "Patient/1"}
 

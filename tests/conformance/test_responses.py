@@ -19,6 +19,8 @@ from tests.unit.gateway.consent.routes_fixtures import proposal
 from tests.unit.gateway.subscriptions.desk import desk
 from tests.unit.gateway.writes.desk import entry, person
 
+pytestmark = pytest.mark.extended
+
 XML = "application/fhir+xml"
 EXPORT_TIMEOUT_S = 60
 

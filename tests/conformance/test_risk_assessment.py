@@ -1,8 +1,12 @@
 """HL7's validator accepts a RiskAssessment, with and without a prediction."""
 
+import pytest
+
 from consilium.applications.questions.formats.risk import risk_assessment
 from consilium.applications.questions.tests.risk_examples import assessment_of
 from consilium.gateway.rest.responses import encode
+
+pytestmark = pytest.mark.extended
 
 
 async def test_computed_and_uncomputed_assessments_are_valid(fhir_validator):

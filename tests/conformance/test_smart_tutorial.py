@@ -20,7 +20,7 @@ from tests.portal.conftest import (
 )
 from tests.unit.gateway.smart.hospital import serving
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 TUTORIAL = (Path(__file__).parents[2] / "docs/tutorials/first-smart-app.md").read_text()
 SITE = "http://127.0.0.1:8000"

@@ -1,6 +1,10 @@
 """The validator finds errors, so its silence in the other tests has a meaning."""
 
+import pytest
+
 from tests.conformance.validator import IPS_BUNDLE
+
+pytestmark = pytest.mark.extended
 
 PATIENT = {"resourceType": "Patient", "gender": "female"}
 

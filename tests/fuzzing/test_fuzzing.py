@@ -15,7 +15,7 @@ from consilium.cli.demo.roles import seeding
 from tests.fuzzing.network import open_hospitals
 from tests.portal.demo import few_people
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 PROJECT = Path(__file__).parents[2]
 FIXED_SEED = "1"

@@ -13,7 +13,12 @@ from scripts.tooling.distribution import portal_build
 from tests.gateway_clients import clients_in_python
 from tests.gateway_clients.clinic import RECORDS, Clinic
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.extended,
+]
 
 TIMEOUT_S = 60
 

@@ -21,7 +21,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 HOSPITAL, CLINIC = 0, 1
 OBSERVATIONS = """async () => {

@@ -15,7 +15,7 @@ from tests.gateway_clients.smart_app_fixtures import site_of
 from tests.portal.browsers import Browsers
 from tests.portal.conftest import QUIET, browser_program as browser_program
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 LONG_MS = 60_000
 

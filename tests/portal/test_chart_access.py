@@ -30,7 +30,7 @@ from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import allergy, document, import_chart, medication, open_document, write_record
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 DAY_MS = 86_400_000
 RETRY_PAUSE_S = 0.5

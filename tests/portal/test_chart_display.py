@@ -13,7 +13,7 @@ from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from scripts.tooling.distribution import portal_build
 from tests.portal.mounted import Record
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300), pytest.mark.extended]
 
 HL7 = "http://terminology.hl7.org/CodeSystem"
 SNOMED, LOINC, UCUM = "http://snomed.info/sct", "http://loinc.org", "http://unitsofmeasure.org"

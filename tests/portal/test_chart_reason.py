@@ -10,7 +10,7 @@ from tests.portal.charts import allergy, import_chart
 from tests.portal.visitor import STOPPED_ENDPOINTS
 from tests.unit.gateway.smart.hospital import Provider, serving
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 REASON = "Rückruf wegen <b>Laborwert</b>"
 

@@ -13,7 +13,7 @@ from playwright.async_api import expect
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.portal.mounted import Record
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.extended]
 
 UNITS = {
     "1": "",

@@ -41,6 +41,7 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.xdist_group("console"),
     pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
 ]
 
 DAY_MS = 24 * 60 * 60 * 1_000

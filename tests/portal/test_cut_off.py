@@ -20,7 +20,7 @@ from tests.portal.visitor import Visitor
 from tests.portal.ward_fixtures import DAY_MS, chart, sign
 from tests.unit.gateway.smart.hospital import RSA, Provider, serving, signed
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 CODE_MINUTES: Final = 10
 GONE_S: Final = 30

@@ -34,7 +34,7 @@ from tests.portal.visitor import POLL_MS, SAVE_DATA, Visitor
 from tests.support.running import preloaded
 
 # Tests are sorted by their timeouts. With two timeouts, this module would run in two parts and start the demo twice.
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200), pytest.mark.extended]
 
 READ = re.compile(r"Riverside read \d+ records for treatment\.")
 """The log merges the story's read with the check for reminders, if that follows within ten minutes."""

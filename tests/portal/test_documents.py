@@ -14,7 +14,7 @@ from consilium.client.operations.records import records
 from consilium.client.operations.records.records import HeaderFields, Payload
 from tests.portal.charts import document, import_chart, open_document, pdf, png
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 ARABIC = "قرصان بعد الأكل 2، 500 ملغ"
 INK = """(canvas) => canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height)

@@ -22,7 +22,12 @@ from tests.portal.portal_listener_fixtures import network_with_listener
 from tests.portal.records_fixtures import saved
 from tests.unit.client.operations.charts.export_verification_fixtures import continue_chain
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.xdist_group("portal export")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.xdist_group("portal export"),
+    pytest.mark.extended,
+]
 
 
 @pytest.fixture

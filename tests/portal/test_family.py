@@ -20,7 +20,7 @@ from tests.portal.charts import allergy, document, import_chart
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 DAY_MS = 86_400_000
 PATIENT = "Ada Byron"

@@ -14,7 +14,7 @@ from tests.portal.charts import PATIENT, allergy, document, import_chart, pdf
 from tests.portal.firefox import ELEMENT, Firefox, firefox, needs_firefox
 from tests.portal.visitor import CHEAP, PASSPHRASE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), needs_firefox]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), needs_firefox, pytest.mark.extended]
 
 DAY_MS = 86_400_000
 CLINIC = 1

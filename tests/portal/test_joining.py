@@ -12,7 +12,7 @@ from consilium.client.wallet import recovery_words
 from scripts.tooling.benchmark.portal import BYTES_LOADED_SCRIPT
 from tests.portal.visitor import PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 FIRST_VIEW_BYTES_MAX = 200_000
 

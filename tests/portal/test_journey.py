@@ -38,7 +38,12 @@ from tests.portal.journey_network import (
 )
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 NEW_PRESCRIPTION_ACTIONS_MAX: Final = 6
 REFILL_ACTIONS_MAX: Final = 3

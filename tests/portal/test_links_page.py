@@ -6,7 +6,7 @@ import pytest
 
 from tests.portal.links_page_fixtures import share_by_link
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def test_a_patient_shares_by_a_link(one_node, visitor):

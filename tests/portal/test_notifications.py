@@ -16,7 +16,7 @@ from consilium.ingest.importer import open_chart
 from consilium.testkit.local_cluster import LocalCluster
 from tests.support.servers.notification_servers import notification_servers
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 SUBSCRIPTION = """(({ endpoint, ...keys }) => {
   let subscription = null;

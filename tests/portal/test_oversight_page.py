@@ -21,7 +21,7 @@ from tests.portal.oversight_page_fixtures import drop
 from tests.portal.visitor import Visitor
 from tests.unit.client.witnessing.cases import cases
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 WARD, HOME, REVIEWER, ISSUER = range(4)
 HOUR_MS = 3_600_000

@@ -23,7 +23,7 @@ from tests.portal.at_work import log_in
 from tests.portal.charts import PATIENT, allergy, import_chart, medication, open_document, pdf, png
 from tests.portal.visitor import PHONE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 FHIR = "application/fhir+json"
 DAY_MS = 86_400_000

@@ -15,7 +15,12 @@ from consilium.node.portal.access import token_digest
 from tests.portal import links_page_fixtures
 from tests.portal.portal_listener_fixtures import network_with_listener
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.xdist_group("portal listener")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.xdist_group("portal listener"),
+    pytest.mark.extended,
+]
 
 
 @pytest.fixture(scope="module")

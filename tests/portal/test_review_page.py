@@ -26,7 +26,7 @@ from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
 from tests.unit.ingest.readers.hl7v2.messages import message, result
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 NORA = {3: "52247^^^ELM^MR", 5: "Gale^Nora", 7: "19810412", 8: "F"}
 MARKUP = "<img src=x onerror=alert(1)>"

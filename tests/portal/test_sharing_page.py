@@ -29,7 +29,7 @@ from tests.portal.visitor import PASSPHRASE, Visitor
 
 LINES = 250
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def test_a_patient_shares_records_and_sees_who_read_them(

@@ -10,7 +10,7 @@ import pytest
 from consilium.node.portal.pages import single_file
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 WILLING = 1
 

@@ -22,7 +22,7 @@ from tests.portal.demo import Demo, demo_of
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 VICTIM: Final = DemoSite.UNIVERSITY
 """Nobody in the story works at this site, so its node can stay down."""

@@ -12,7 +12,7 @@ from playwright.async_api import Route
 from scripts.tooling.distribution.portal_build import BUILT
 from tests.portal.visitor import PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 ROUNDS: Final = 40
 FIRST_VIEW_SCRIPTS_MAX: Final = 10

@@ -11,7 +11,7 @@ from consilium.ledger.genesis import genesis_to_json
 from tests.portal.visitor import PASSPHRASE, Visitor
 from tests.unit.node.fake_node import GENESIS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 WRONG = "another sentence of words"
 MOVED = """

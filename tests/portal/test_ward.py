@@ -16,7 +16,7 @@ from tests.portal.at_work import endpoint_with, lock, log_in
 from tests.portal.visitor import Visitor
 from tests.portal.ward_fixtures import DAY_MS, chart, sign
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(

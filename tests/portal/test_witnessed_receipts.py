@@ -14,7 +14,7 @@ from tests.unit.client.witnessing.cases import cases
 from tests.unit.ledger import receipts_world
 from tests.unit.ledger.world import key_of
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 async def test_a_witness_policy_accepts_a_valid_receipt_and_explains_why_others_fail(visitor, tmp_path):

@@ -18,7 +18,7 @@ from tests.portal.browsers import Browsers
 from tests.portal.conftest import QUIET
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(180), pytest.mark.extended]
 
 FRAME = """<!doctype html><html lang="en"><title>Items</title><link rel="stylesheet" href="/style.css">
 <meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">

@@ -56,7 +56,7 @@ CHART = {
     ],
 }
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 def consilium(*arguments: str, status: int = 0) -> Any:

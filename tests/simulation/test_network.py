@@ -18,6 +18,8 @@ from consilium.testkit.simulation.shrinking import investigate
 from tests.simulation.network_process import NetworkSimulator
 from tests.support.suites import PROJECT, report_of
 
+pytestmark = pytest.mark.extended
+
 STORIES = sorted(Path(__file__).with_name("stories").glob("*.json"))
 FIXED_SEEDS = {
     1: (50, "prescription supply claims accounts", "staff erasures"),

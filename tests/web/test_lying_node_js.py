@@ -23,7 +23,7 @@ from consilium.client.wallet.file import LOCAL_COST
 PASSPHRASE = "a sentence of several words"
 BYTES_MAX = 64 * 1024 * 1024
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 Lie = Callable[[str, Any], Any]
 

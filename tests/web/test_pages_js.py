@@ -22,7 +22,7 @@ PASSPHRASE = "a sentence of several words"
 JOINED = "openCompartments(session"
 """In the block after which the hospital records something."""
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def test_the_javascript_client_examples_run_against_a_cluster(

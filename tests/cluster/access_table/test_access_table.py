@@ -17,6 +17,8 @@ from tests.cluster.access_table.page import ACTORS, read_rows
 from tests.support.databases import database as database, database_url as database_url
 from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 
+pytestmark = pytest.mark.extended
+
 CONCURRENT_ATTEMPTS_MAX = 16
 FAULTS = ("rpc.", "codec.", "institutions.")
 """Errors with these prefixes mean that an attempt was malformed or did not arrive, not that it was refused."""

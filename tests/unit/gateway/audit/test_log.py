@@ -124,6 +124,7 @@ def test_a_failed_or_incomplete_audit_event_claims_no_ihe_profile():
     assert (denied["outcome"], "meta" in denied, "meta" in unnamed) == ("4", False, False)
 
 
+@pytest.mark.extended
 async def test_the_events_are_valid_fhir(fhir_validator):
     events = [events_of(line, records=[RECORD], transaction=code)[0] for line, code, *_ in PATTERNS]
     entries = [{"fullUrl": f"{BASE}/AuditEvent/{one['id']}", "resource": one} for one in events]
@@ -222,6 +223,7 @@ async def test_a_privacy_officer_can_search_the_audit_log_by_every_parameter(dat
     ]
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 async def test_a_page_of_the_log_is_valid_fhir(database, monkeypatch, fhir_validator):

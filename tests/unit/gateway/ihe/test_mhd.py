@@ -125,6 +125,7 @@ LIST_SEARCHES = {
 }
 
 
+@pytest.mark.extended
 async def test_a_consumer_finds_and_retrieves_a_provided_document(desk, fhir_validator):
     await desk.put(person("p1", "81221"))
     response = await provide(desk, submission())
@@ -213,6 +214,7 @@ async def test_a_submission_can_include_its_patient_and_a_folder(desk):
     assert len(await desk.search(f"List?patient.identifier={MRN}|81221&code=folder&status=current")) == 1
 
 
+@pytest.mark.extended
 async def test_a_faulty_submission_gets_its_xds_error_and_stores_nothing(desk, fhir_validator):
     await desk.put(person("p1", "81221"))
     good, twin = submission(), submission(2, masterIdentifier=submission()[1]["resource"]["masterIdentifier"])

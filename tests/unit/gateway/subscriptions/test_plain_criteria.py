@@ -181,6 +181,7 @@ async def test_unsupported_criteria_are_reported_and_create_no_subscription(data
         assert (found["total"], "entry" in found) == (0, False)
 
 
+@pytest.mark.extended
 async def test_subscriptions_and_their_statuses_are_valid_fhir(database, monkeypatch, fhir_validator):
     async with subscriber(database, monkeypatch) as one:
         made = await subscribe(one, payload=JSON)

@@ -101,6 +101,7 @@ async def test_the_receipt_proves_the_record_and_survives_a_correction(tmp_path)
         assert targets([superseded]) == [f"Observation/{created['id']}/_history/1"]
 
 
+@pytest.mark.extended
 async def test_the_derived_resources_are_valid_r4(client, fhir_validator):
     includes = "_revinclude=Provenance:target&_include:iterate=Provenance:agent"
     bundle = await client.endpoint.get(f"Specimen?patient={PERSON}&{includes}")

@@ -15,7 +15,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.demo import demo_of, few_people
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 PHONE = {"width": 390, "height": 844}
 BONUS = "Bonus for a low readmission rate"

@@ -29,7 +29,12 @@ from tests.portal.conftest import (
 from tests.portal.demo import Demo, demo_of, few_people
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 CLERK, REVIEWER = "billing-clerk", "claims-reviewer"
 DECISION_POLL = Retry(first_s=0.5, max_s=2.0, within_s=120)

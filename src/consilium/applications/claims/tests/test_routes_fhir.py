@@ -22,7 +22,12 @@ from tests.cluster.application_gateway import LOCAL_POLL
 from tests.cluster.desk import Desk
 from tests.portal.visitor import CHEAP
 
-pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.timeout(300),
+    pytest.mark.extended,
+]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")

@@ -15,7 +15,7 @@ from tests.portal.conftest import (
 from tests.portal.demo import demo_of, few_people
 from tests.portal.picker import pick_patient
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, tmp_path):

@@ -25,7 +25,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 MIDNIGHT_MS = 1_772_406_000_000  # 2026-03-02, Berlin
 BERLIN = ZoneInfo("Europe/Berlin")

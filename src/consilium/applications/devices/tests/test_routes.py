@@ -20,7 +20,12 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
 from tests.unit.gateway.subscriptions.desk import hook
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 RULE = "oxygen saturation below 90 %"
 SUBMIT = "/fhir/Observation/$submit"

@@ -19,7 +19,7 @@ from consilium.contracts.kernel.classes import GENETICS
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, staff
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 PANEL = parse_panel(sample.PANEL_FILES)
 

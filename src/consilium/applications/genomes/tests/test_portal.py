@@ -12,7 +12,7 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 
 async def test_a_patient_shares_one_gene_in_the_portal_and_revokes_the_permission(consilium_cluster, visitor):

@@ -34,7 +34,7 @@ from tests.portal.demo import Demo, demo_of, few_people
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 INTERACTION = "Interaction (serious): Ibuprofen 600 mg and Warfarin 5 mg"
 

@@ -33,7 +33,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 PRACTICE, LINDEN = range(2)
 FILL = "**/staff/desk/prescription/fill"

@@ -26,7 +26,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation, Transaction, Verified
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 PHARMACIES = 100
 NODES = 4

@@ -209,6 +209,7 @@ async def test_replaying_the_recorded_cases_gives_the_expected_outcomes(test_dat
     assert (found["differ"], found["not_replayable"]) == ([], [])
 
 
+@pytest.mark.extended
 @pytest.mark.cluster
 @pytest.mark.timeout(300)
 def test_the_replay_script_runs_a_backdated_case_on_real_nodes(tmp_path: Path) -> None:

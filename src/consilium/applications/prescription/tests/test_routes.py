@@ -43,7 +43,12 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.timeout(300),
+    pytest.mark.extended,
+]
 
 DATA = Path(os.environ.get("CONSILIUM_TEST_DATA", Path(__file__).parents[6] / "shared" / "data"))
 PUBLISHED = DATA / "formats" / "prescriptions"

@@ -22,7 +22,7 @@ from tests.cluster.desk import Desk
 from tests.cluster.walkthroughs import append
 from tests.conftest import test_data as test_data
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 
 @pytest.mark.soak

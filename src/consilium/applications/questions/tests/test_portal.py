@@ -18,7 +18,12 @@ from tests.portal.conftest import (
 )
 from tests.portal.demo import demo_of, few_people
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(400),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 SLOW_MS = 60_000
 VIEW = {"title": "Sex", "resource": "Patient", "select": [{"column": [{"name": "gender", "path": "gender"}]}]}

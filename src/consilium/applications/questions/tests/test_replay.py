@@ -30,6 +30,7 @@ async def test_replayed_queries_match_the_recorded_answers(test_data: Path) -> N
     assert found["agree"] == len(OURS)
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.timeout(600)
 async def test_a_cohort_of_hundreds_is_counted_as_recorded(

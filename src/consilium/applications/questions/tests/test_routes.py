@@ -16,7 +16,12 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 from tests.cluster.load_balancer import two_gateways as two_gateways
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 VIEW = {
     "resourceType": "ViewDefinition",

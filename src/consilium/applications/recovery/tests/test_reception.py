@@ -72,6 +72,7 @@ pytestmark = [
     pytest.mark.timeout(600),
     pytest.mark.asyncio(loop_scope="session"),
     pytest.mark.xdist_group("reception"),
+    pytest.mark.extended,
 ]
 
 DEPRESSION, ALCOHOL = ("Depression", "mental health"), ("Alcohol dependence", "alcohol")

@@ -16,7 +16,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 TITLE = "Sleep in a noisy ward"
 SOONER = {**PAIN, "timeFrame": "4 weeks"}

@@ -21,7 +21,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 CLINIC, FUND, PHARMACY, BANK = range(4)
 NAME = "Kept appointments"

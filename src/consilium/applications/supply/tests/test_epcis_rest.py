@@ -19,7 +19,12 @@ from tests.cluster.application_gateway import gateway_of
 from tests.cluster.load_balancer import two_gateways as two_gateways
 from tests.conftest import test_data as test_data
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 EPCIS = "/apps/supply/epcis"
 MAKER, PRODUCT = "9521048", "9521048.012345"

@@ -18,7 +18,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 ISSUER = 1
 

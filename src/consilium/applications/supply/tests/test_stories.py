@@ -14,7 +14,7 @@ from consilium.testkit.memory.cluster import MemoryCluster
 from scripts.tooling.cases import command as cases_command, report
 from scripts.tooling.cases.replaying import replay
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def step(number: int, told: Event) -> dict[str, Any]:

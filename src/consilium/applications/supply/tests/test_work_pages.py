@@ -18,7 +18,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.demo import demo_of, few_people
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def scan(page, code, verdict):

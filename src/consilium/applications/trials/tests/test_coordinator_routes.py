@@ -17,7 +17,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 from tests.cluster.load_balancer import two_gateways as two_gateways
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 TRIAL = bytes.fromhex("c0" * 16)
 SETTINGS = {

@@ -21,7 +21,7 @@ from tests.portal.conftest import (
 )
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 WANTED = b'{"title": "Two medicines for asthma", "about": "12 weeks, 4 visits", "who": {"sex": "female"}}'
 CHART = b'{"resourceType": "Patient", "gender": "female"}'

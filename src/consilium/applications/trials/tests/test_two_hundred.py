@@ -18,6 +18,8 @@ from consilium.applications.trials.model import audit_trail, participant_key
 from consilium.applications.trials.tests.client_fixtures import OUTCOMES, begun, known_as
 from consilium.testkit.memory.network import later, network
 
+pytestmark = pytest.mark.extended
+
 PEOPLE = 200
 AT_ONCE = 40
 """The number of participants whose transactions share blocks."""

@@ -32,7 +32,12 @@ from tests.cluster.database_faults_fixtures import acknowledgement
 from tests.cluster.desk import Desk
 from tests.conformance.fixtures import node_tools as node_tools
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.extended,
+]
 
 APP = "/apps/vaccination"
 OTHER = OtherIssuer()

@@ -20,7 +20,7 @@ from tests.portal.demo import Demo, demo_of, few_people
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 
 async def scan(page: Page, label: str, code: str) -> None:

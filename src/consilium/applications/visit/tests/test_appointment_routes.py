@@ -23,7 +23,7 @@ from tests.cluster.desk import Desk
 from tests.cluster.guests import two_hospitals as two_hospitals
 from tests.portal.visitor import CHEAP
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.extended]
 
 APPOINTMENTS = "/apps/visit/appointments"
 WALK_INS = "/apps/visit/walk-ins"

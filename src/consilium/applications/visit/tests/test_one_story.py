@@ -45,7 +45,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.memory.network import code_of, staff
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
 INSURER, BANK = 2, 3
 """Places of institutions. The last one issues licences, permits and money, and makes medicines."""

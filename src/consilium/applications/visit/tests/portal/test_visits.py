@@ -34,7 +34,7 @@ from tests.portal.conftest import browser_program as browser_program, portal_is_
 from tests.portal.demo import reopen
 from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, POLL_MS, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900), pytest.mark.extended]
 
 CLINIC = 1
 PROGRAMME = "Kept appointments"
