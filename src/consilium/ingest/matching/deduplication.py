@@ -60,25 +60,21 @@ LASTING_ID_CHARS: Final = 20
 _RESULT_KINDS: Final = frozenset({"DiagnosticReport", "Observation"})
 _RESULT_CONTEXT_KINDS: Final = frozenset(
     {
-        *(
-            "Binary",
-            "Composition",
-            "Device",
-            "DocumentReference",
-            "Encounter",
-            "ImagingStudy",
-            "Location",
-            "Media",
-        ),
-        *(
-            "Organization",
-            "Patient",
-            "Practitioner",
-            "PractitionerRole",
-            "Provenance",
-            "ServiceRequest",
-            "Specimen",
-        ),
+        "Binary",
+        "Composition",
+        "Device",
+        "DocumentReference",
+        "Encounter",
+        "ImagingStudy",
+        "Location",
+        "Media",
+        "Organization",
+        "Patient",
+        "Practitioner",
+        "PractitionerRole",
+        "Provenance",
+        "ServiceRequest",
+        "Specimen",
     }
 )
 """The resource types that accompany results in a laboratory's or a radiologist's report."""
