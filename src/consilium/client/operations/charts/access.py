@@ -20,6 +20,7 @@ from consilium.client.crypto.record_streams import Evidence, evidence_of
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
 from consilium.client.custody import institutions, resharing, routing
+from consilium.client.custody.fanout import SILENT
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.custody.releases import (
     FETCH_BYTES_MAX as FETCH_BYTES_MAX,
@@ -347,14 +348,15 @@ async def collect(
     attempts = copy_attempts()
     with_proofs = not _lists_many(asked)
     while True:
+        responses: dict[int, Answer | Refused] = {}
         try:
             fetched_records = await _collect(
-                ledger_cache, asked, custodians, envelope_bytes_max, opening, proofs=with_proofs
+                ledger_cache, asked, custodians, responses, envelope_bytes_max, opening, proofs=with_proofs
             )
         except _ProofsNeeded:
             with_proofs = True
         except Refused as refusal:
-            is_new = refusal.code == NOT_COPIED and is_being_copied(
+            is_new = lacks_copy(refusal, responses.values()) and is_being_copied(
                 asked, (await ledger_cache.allowed(asked)).values()
             )
             withheld_verdicts = [
@@ -369,7 +371,7 @@ async def collect(
             missing_ids = [
                 withheld_record.record
                 for withheld_record in fetched_records.withheld
-                if withheld_record.record and withheld_record.refusal.code == NOT_COPIED
+                if withheld_record.record and lacks_copy(withheld_record.refusal, responses.values())
             ]
             is_new = bool(missing_ids) and is_being_copied(
                 asked, (await ledger_cache.entries(missing_ids)).values()
@@ -419,6 +421,22 @@ def copy_attempts() -> Attempts:
     return Retry(first_s=COPIED_POLL_S, within_s=COPIED_S).schedule()
 
 
+def lacks_copy(refusal: Refused, responses: Iterable[Answer | Refused]) -> bool:
+    """Return whether a read might succeed once a working custodian has copied the record.
+
+    Args:
+        refusal: The read's error. It names a custodian that is down, even if another one only lacks the record.
+        responses: The custodians' responses.
+
+    Returns:
+        True if the error, or a response that it hides, says that a custodian lacks the record.
+    """
+    hidden_responses = responses if refusal.code in SILENT else ()
+    return any(
+        isinstance(error, Refused) and error.code == NOT_COPIED for error in (refusal, *hidden_responses)
+    )
+
+
 def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> bool:
     """Return whether a missing record is so new that custodians may still be copying it from its author.
 
@@ -437,12 +455,13 @@ async def _collect(
     ledger_cache: _LedgerCache,
     access_request: Asked,
     custodians: Sequence[RpcClient],
+    responses: dict[int, Answer | Refused],
     envelope_bytes_max: int | None,
     on_first_release: Callable[[], None],
     *,
     proofs: bool,
 ) -> Fetched:
-    """Fetch and decrypt the records that a decision allows, asking each custodian at most once.
+    """Fetch and decrypt the records that a decision allows, asking each custodian at most once, and fill `responses`.
 
     For a decision that lists its records, the first round asks only enough custodians to decrypt them.
     Without `proofs`, this raises _ProofsNeeded as soon as a record does not open.
@@ -450,7 +469,6 @@ async def _collect(
     session, clients = ledger_cache.session, list(custodians)
     allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
     lists_all_records = all(verdict.records is not None for verdict in allowing_verdicts)
-    responses: dict[int, Answer | Refused] = {}
     signing_key = await request_key(session)
     signature = signing_key.sign(release_digest(session.chain_id, access_request.transaction, 0))
 

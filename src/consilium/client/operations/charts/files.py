@@ -390,14 +390,22 @@ async def fetch(
 
     attempts = reading.copy_attempts()
     while True:
+        refusals: list[Refused] = []
         try:
             sources, pending_custodians = await _find_sources(
-                asked, custodians, record, signature, key.threshold, open_decryptor, further_custodians
+                asked,
+                custodians,
+                refusals,
+                record,
+                signature,
+                key.threshold,
+                open_decryptor,
+                further_custodians,
             )
             decryptor = await asyncio.to_thread(open_decryptor, sources)
             break
         except Refused as refusal:
-            is_new = refusal.code == reading.NOT_COPIED and reading.is_being_copied(asked, [record_entry])
+            is_new = reading.lacks_copy(refusal, refusals) and reading.is_being_copied(asked, [record_entry])
             is_reshared = resharing.is_symptom(refusal) and await resharing.overlapped(
                 session, asked.decision.time_ms, [(record_entry.compartment, record_entry.epoch)]
             )
@@ -436,19 +444,19 @@ async def fetch(
 async def _find_sources(
     access_request: Asked,
     custodians: Sequence[RpcClient],
+    refusals: list[Refused],
     record_id: bytes,
     signature: bytes,
     threshold: int,
     open_decryptor: Callable[[Sequence[_Source]], object],
     further_custodians: Callable[[Sequence[_Source]], Awaitable[Sequence[RpcClient]]],
 ) -> tuple[list[_Source], tuple[RpcClient, ...]]:
-    """Return the first custodians whose responses decrypt the record, and those still pending.
+    """Return the first custodians whose responses decrypt the record, and those still pending. Fill `refusals`.
 
     If only some of the needed custodians release the record, or one lacks its share or envelope, those that
     `further_custodians` returns are asked too. Raises the most relevant custodian error if there are still too few.
     """
     sources: list[_Source] = []
-    refusals: list[Refused] = []
     async with ConcurrentRequests[RpcClient, _Source]() as requests:
         for is_first_round in (True, False):
             if not is_first_round:

@@ -351,6 +351,21 @@ async def test_a_read_waits_for_a_custodian_that_is_copying_a_new_record(
     assert [one.record for one in found] == list(imported.records)
 
 
+async def test_a_read_waits_for_the_copy_although_another_custodian_is_down(care: MemoryNetwork) -> None:
+    imported, asked = await asked_for(care, 1)
+
+    async def be_down(*arguments):
+        raise Refused("rpc.unreachable")
+
+    async def lack_record(*arguments):
+        raise Refused("vault.unknown")
+
+    releases = iter([lack_record, care.rpc.release])
+    copying = SimpleNamespace(release=lambda *arguments: next(releases)(*arguments))
+    fetched = await access.fetch(care.south, asked, SimpleNamespace(release=be_down), copying)
+    assert [record.record for record in fetched] == list(imported.records)
+
+
 async def test_an_old_record_does_not_count_as_still_being_copied(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 1)
     record = await care.north.state(records.RECORDS, imported.records[0])
