@@ -118,7 +118,9 @@ UPLOAD_BYTES_PER_S: Final = 1_000_000
 On a slower link, a node may be considered unresponsive while it receives a request.
 """
 PUT_BYTES_MAX: Final = 8 * 1024 * 1024
-"""The envelope bytes per request, before base64. A larger envelope is streamed."""
+"""The envelope bytes per request, before base64. A larger envelope is sent alone."""
+UNSTREAMED_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The largest envelope that is sent in a call. A larger one would exceed a node's default limit, so it is streamed."""
 PUT_ENVELOPES_MAX: Final = 512
 PARCELS_PER_CALL_MAX: Final = 48
 TRANSACTIONS_PER_CALL: Final = 512
@@ -420,7 +422,7 @@ class RpcClient:
         """Store envelopes durably on the institution's own node and return their digests. Privileged."""
         digests: list[bytes] = []
         for batch in _batch_envelopes(envelopes):
-            if len(batch[0]) <= PUT_BYTES_MAX:
+            if len(batch[0]) <= UNSTREAMED_BYTES_MAX:
                 try:
                     response = await self._call(
                         "vault.put", {"envelopes": batch}, values.DigestsResult, privileged=True
