@@ -48,20 +48,21 @@ def test_the_last_line_adds_up_all_tiers_in_the_format_of_pytest(tmp_path):
 @pytest.mark.parametrize(
     ("statuses", "expected"),
     [
-        ((0, 0, 0), 0),
-        ((1, 0, 0), 1),
-        ((0, 1, 0), 1),
-        ((0, 0, 1), 1),
-        ((5, 0, 5), 0),
-        ((5, 5, 5), 5),
-        ((5, 1, 0), 1),
+        ((0, 0, 0, 0), 0),
+        ((1, 0, 0, 0), 1),
+        ((0, 1, 0, 0), 1),
+        ((0, 0, 1, 0), 1),
+        ((0, 0, 0, 1), 1),
+        ((5, 0, 5, 5), 0),
+        ((5, 5, 5, 5), 5),
+        ((5, 1, 0, 0), 1),
     ],
 )
 def test_the_all_option_runs_each_test_tier_once_and_fails_if_any_tier_fails(run, statuses, expected):
     status, commands = run(["--all"], statuses)
     assert status == expected
     tiers = [word for command in commands for word in command if word.startswith("--tier=")]
-    assert tiers == ["--tier=default", "--tier=integration", "--tier=safety"]
+    assert tiers == ["--tier=default", "--tier=integration", "--tier=extended", "--tier=safety"]
 
 
 @pytest.mark.parametrize(
