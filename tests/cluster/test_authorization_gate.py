@@ -12,7 +12,7 @@ from tests.cluster.fhir_endpoint_fixtures import DAY_MS, HOSPITAL, Ward, until_s
 from tests.cluster.fhir_senders_fixtures import export
 from tests.cluster.fhir_writing_fixtures import send
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 ISSUER, WITHIN_S = 1, 60
 

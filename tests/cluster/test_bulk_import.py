@@ -16,7 +16,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 async def test_bulk_import_validates_and_records_patient_groups_in_worker_processes(tmp_path, monkeypatch):

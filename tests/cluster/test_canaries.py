@@ -30,7 +30,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 POLICY = "https://profiles.ihe.net/ITI/PCF/Policy-basic-normal"
 

@@ -11,7 +11,7 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 DAY_MS = 86_400_000
 BEGINS_MS = 1_646_092_800_000

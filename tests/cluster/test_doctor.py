@@ -15,7 +15,7 @@ from consilium.cli import main
 from consilium.cli.doctor import host_checks
 from consilium.testkit.cluster.folder import create_cluster, start_cluster, stop_cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 NAMES = ("west", "east", "north", "south")
 

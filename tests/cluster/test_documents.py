@@ -5,13 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import aiohttp
-import pytest
 
 from consilium.client.rpc import RpcClient
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
-
-pytestmark = pytest.mark.extended
 
 RULES = bytes(range(32, 127)) * 2_000
 """Longer than one transaction."""

@@ -17,7 +17,7 @@ from tests.cluster.desk import Desk
 from tests.cluster.endpoint import Endpoint, endpoint_of
 from tests.cluster.fhir_endpoint_fixtures import CLINIC, Ward
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 LISTED = "Group/clinic"
 UUID = "0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01"

@@ -17,7 +17,7 @@ from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.unit.gateway.subscriptions.desk import hook
 from tests.unit.gateway.writes.desk import MRN, person, pulse
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 FATES = ("deleted", "moved", "restricted", "retracted")
 

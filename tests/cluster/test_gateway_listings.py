@@ -12,7 +12,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.editor import change_config
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
+pytestmark = pytest.mark.cluster
 
 
 async def test_the_running_node_lists_clients_and_staff(monkeypatch):

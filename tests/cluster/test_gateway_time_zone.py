@@ -7,7 +7,7 @@ from tests.cluster.application_gateway import Gateway
 from tests.cluster.endpoint import endpoint_at
 from tests.unit.gateway.writes.desk import pulse
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
+pytestmark = pytest.mark.cluster
 
 
 async def test_a_pulse_after_midnight_is_found_on_its_local_day(one_node):

@@ -10,7 +10,7 @@ import pytest
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.governance_commands_fixtures import run
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
+pytestmark = pytest.mark.cluster
 
 WAIT_S = 30.0
 POLL_S = 0.2

@@ -11,7 +11,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import WARD, Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(200), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(200)]
 
 OTHER = 1
 

@@ -25,7 +25,7 @@ OLD_NODE = 3
 PROTOCOL_VERSION = 6
 WAIT_S = 120.0
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = pytest.mark.timeout(300)
 
 
 async def test_mixed_releases_commit_and_activate_an_application(monkeypatch: pytest.MonkeyPatch) -> None:

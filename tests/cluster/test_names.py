@@ -12,7 +12,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.whose_commands_fixtures import chart
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 WARD, ANNA, IMPOSTOR = 0, 1, 2
 

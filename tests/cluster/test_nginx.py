@@ -10,15 +10,12 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import aiohttp
-import pytest
 
 from consilium.client.rpc import RpcClient
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.support.deployed import nginx_for, program
 from tests.support.servers.certificates import self_signed
-
-pytestmark = pytest.mark.extended
 
 RECORDS, FHIR = "records.st-anna.example", "fhir.st-anna.example"
 START_S = 60.0

@@ -14,7 +14,7 @@ from tests.cluster.desk import Desk
 from tests.unit.ingest.readers.cda.documents import document
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, message, result, segment
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 FORMER = "4699^^^KH&1.2.276.0.99999.1&ISO^MR"
 

@@ -21,7 +21,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.unit.ingest.correction_cases import RIGHT_FACTS, facts, misleading_sequence, prescription
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
+pytestmark = pytest.mark.cluster
 
 HOSPITAL, CLINIC = 0, 1
 RECORDED_S = 120.0

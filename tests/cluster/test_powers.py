@@ -13,7 +13,7 @@ from consilium.contracts.records.records import RECORDS
 from consilium.ledger.errors import Refused
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 PULSE = Payload(
     b'{"resourceType":"Observation","status":"final","code":{"text":"Pulse"},"valueInteger":61}',

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from consilium.cli.main import app
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
+pytestmark = pytest.mark.cluster
 
 
 async def run(*arguments: str, status: int = 0) -> Any:

@@ -5,7 +5,6 @@ import json
 import signal
 
 import psutil
-import pytest
 
 from consilium import sdk
 from consilium.client.events import wait_until_visible
@@ -17,8 +16,6 @@ from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
-
-pytestmark = pytest.mark.extended
 
 POLL = Retry(first_s=0.05, within_s=90.0)
 

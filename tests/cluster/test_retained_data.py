@@ -12,7 +12,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.database import open_database
 from tests.cluster.backup_fixtures import consilium
 
-pytestmark = [pytest.mark.cluster, pytest.mark.extended]
+pytestmark = pytest.mark.cluster
 
 PASSPHRASE = "a sentence of several words"
 

@@ -11,7 +11,7 @@ from consilium.contracts.access.consent import Provision
 from consilium.ledger.errors import Refused
 from tests.cluster.application_gateway import gateway_of
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 NORTH, SOUTH = 0, 1
 OWN_ROLES = """

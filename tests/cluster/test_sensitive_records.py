@@ -11,7 +11,7 @@ import pytest
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 WARD, OTHER = 0, 1
 PASSPHRASE = "a sentence of several words"

@@ -14,7 +14,7 @@ from tests.cluster.application_gateway import gateway_of
 from tests.cluster.desk import Desk
 from tests.portal.visitor import CHEAP, PASSPHRASE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 SEARCH = "/staff/patients/_search"
 

@@ -23,7 +23,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.cli.support.leaks import contents, leaks
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 
 async def said(*arguments: object) -> dict[str, Any]:

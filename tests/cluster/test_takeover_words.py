@@ -25,8 +25,6 @@ from consilium.contracts.kernel.classes import (
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.extended
-
 HOSPITAL, OTHER = 0, 1
 RAW = b'{"resourceType": "Observation", "status": "final"}'
 PASSPHRASE = "a sentence of several words"

@@ -10,7 +10,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.whose_commands_fixtures import chart
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 WARD, OTHER = 0, 1
 PASSPHRASE = "a sentence of several words"

@@ -27,8 +27,6 @@ from tests.cluster.byzantine_fixtures import key_of, lies, sides, with_liar
 from tests.cluster.chains import common_chain
 from tests.cluster.load import POLL_S, Load, until
 
-pytestmark = pytest.mark.extended
-
 TURN_LEFT = PRIMARY_HEIGHTS - UNDECIDED_HEIGHTS_MAX
 """A turn must be this young for the rule to end it before the calendar does."""
 LIAR_TURN = 1

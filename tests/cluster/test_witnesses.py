@@ -25,7 +25,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.witness import SecondHistory, backdated, policy_text
 from tests.support.servers.outside_witnesses import UNTIL_READY, Litewitness, OpensslAuthority, serving
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 POLICY = ("--policy", "witnesses.policy")
 

@@ -15,7 +15,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 HOSPITAL, READER, STRANGER = 0, 1, 2
 PHRASE = "a sentence of several words"

@@ -32,6 +32,7 @@ LARGER_BOUNDS = [
 ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("model", "settings"),
     [
@@ -49,6 +50,7 @@ def test_no_state_violates_the_model(tmp_path, model, settings):
     assert search.states > 1_000
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("model", "settings", "assertion"),
     [

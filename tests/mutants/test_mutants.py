@@ -192,6 +192,7 @@ def test_a_suite_that_cannot_run_on_the_mutated_copy_raises_an_error(ground: Gro
         ground.run(pytest_of("test_that_is_not_there")[0])
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_suite_that_hangs_is_stopped(ground: Ground) -> None:
     waits = ground.root / "tests" / "test_waits.py"

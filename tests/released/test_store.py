@@ -19,8 +19,6 @@ from consilium.client import wallet
 from scripts.tooling.distribution.archives import unpack
 from tests.released.corrected import broken
 
-pytestmark = pytest.mark.extended
-
 HERE = Path(__file__).parent
 EXPECTED = json.loads((HERE / "expected.json").read_text(encoding="utf-8"))
 PASSPHRASE = "these keys open a test and nothing else"

@@ -46,6 +46,7 @@ def holds(outcome: Outcome) -> bool:
     return True
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize(("seed", "nodes"), regressions())
 def test_schedules_that_once_failed_have_no_violation(seed: int, nodes: int) -> None:
@@ -178,6 +179,7 @@ def test_different_seeds_are_different_schedules() -> None:
     assert run_schedule(1, 4).trace != run_schedule(2, 4).trace
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("attacker", CAST)
 def test_every_attacker_type_acts_and_causes_no_violation(

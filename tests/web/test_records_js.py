@@ -158,6 +158,7 @@ def test_generated_charts_are_displayed_without_missing_titles_or_undefined_valu
     check(words, json.loads(generate_bundle(seed=3))["entry"])
 
 
+@pytest.mark.extended
 def test_real_charts_are_displayed_without_missing_titles_or_undefined_values(
     words: Words, test_data: Path
 ) -> None:

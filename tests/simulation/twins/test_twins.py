@@ -24,6 +24,7 @@ TWO_VIEWS = 16**2
 """Divisions of five hosts into two parts, twice."""
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_exhaustive_search_of_two_views_finds_no_violation() -> None:
     walk = Walk(Council(4, (0,)), cuts_max=1)

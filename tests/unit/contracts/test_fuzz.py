@@ -196,6 +196,7 @@ def perform(operation: Operation, context: OperationContext) -> str:
     return OK
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("application", SUBJECTS)
 @SLOW
 @given(SEEDS)
@@ -325,6 +326,7 @@ class Run:
                 self.codes[names[leaf.failed], leaf.code] += 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("application", SUBJECTS)
 @pytest.mark.parametrize("examples", [FEW_EXAMPLES, pytest.param(EXAMPLES, marks=pytest.mark.soak)])
 def test_operation_sequences_succeed_or_are_rejected_deterministically(

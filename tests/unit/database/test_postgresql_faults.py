@@ -197,6 +197,7 @@ def test_a_silent_connection_is_given_up_and_a_long_statement_is_not(proxied, da
     assert query(database_url, "SELECT number FROM numbers ORDER BY number") == [1, 3]
 
 
+@pytest.mark.extended
 def test_a_connection_to_a_standby_is_never_opened_or_else_discarded():
     with ExitStack() as stack:
         primary = stack.enter_context(running_postgresql(REPLICATION_SETTINGS))

@@ -54,6 +54,7 @@ def copy_without_links(folder):
     return folder
 
 
+@pytest.mark.extended
 def test_every_kind_of_source_gives_the_same_complete_wheel(tmp_path):
     from_checkout = checksums(build("wheel", PROJECT, tmp_path / "checkout"))
     modules = {f"consilium/{path.relative_to(PACKAGE)}" for path in product_files()}

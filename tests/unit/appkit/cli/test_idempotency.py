@@ -82,6 +82,7 @@ async def test_a_rejected_command_leaves_no_outbox_entry(storage) -> None:
         assert storage.entries() == []
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_a_command_whose_transaction_expired_is_submitted_again(storage) -> None:
     async with network() as care:
@@ -105,6 +106,7 @@ async def test_a_repeated_command_is_a_retry_until_its_result_is_reported(storag
         assert (await clerk.type()).is_again
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_only_one_of_two_concurrent_retries_replaces_an_expired_transaction(storage) -> None:
     async with network() as care:

@@ -105,6 +105,7 @@ def check_readers_agree(raw: bytes) -> None:
         assert by_msgpack(name, value) == by_the_product(kind, raw), name
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @for_each("path", GOLDEN, ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_the_inspect_decoder_agrees_with_the_product_codec(

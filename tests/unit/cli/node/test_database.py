@@ -147,6 +147,7 @@ def test_copy_refuses_a_wrong_destination(tmp_path, to):
     assert run("database", "check", node)["rows"]["discovery"] == 1
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("crash", [None, "pages_of", "activate", "retire"])
 def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monkeypatch, request, crash):

@@ -141,6 +141,7 @@ async def test_uploads_and_downloads_time_out_on_an_unresponsive_server(
         over.set()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("size_bytes", [100_000, 12 * 2**20])
 async def test_a_proxy_that_refuses_an_envelope_in_both_forms_causes_a_permanent_error(size_bytes) -> None:
     async def refusing(_: web.BaseRequest) -> web.StreamResponse:

@@ -51,6 +51,7 @@ def put_list(hospital, *members, kind="Group", **more) -> str:
     return f"{kind}/list"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("kind", "can_export"), [("Group", False), ("List", True)])
 @pytest.mark.parametrize("member", [*MEMBERS.values(), WITHOUT_SYSTEM], ids=[*MEMBERS, "no system"])
 async def test_an_opted_out_patient_is_not_imported_until_the_opt_out_is_withdrawn(

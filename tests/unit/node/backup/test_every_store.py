@@ -70,6 +70,7 @@ def test_every_table_is_journaled_or_says_why_not():
     assert [table.name for table in tables if not any(table.info.get(name) for name in reasons)] == []
 
 
+@pytest.mark.extended
 def test_the_journal_restores_insertions_updates_and_deletions_in_every_table(hospital, monkeypatch):
     """The tables come from the registry, so a new store is included without a change to this test."""
     stores = [schema for schema in SCHEMAS if schema is not CORE]

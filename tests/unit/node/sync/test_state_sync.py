@@ -270,6 +270,7 @@ LIES: dict[str, Treatment] = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("lie", list(LIES))
 async def test_a_lying_peer_is_penalised_and_others_are_asked(world: World, lie: str) -> None:

@@ -307,6 +307,7 @@ def test_a_vault_opens_while_its_store_is_unreachable() -> None:
         bucket.close()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["silent", "dribbles"])
 def test_calls_to_an_unresponsive_store_time_out(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_client, "WATCH_AWAY_S", 0.05)

@@ -178,6 +178,7 @@ def recognised(who: Who, acts: Iterable[Act]) -> set[bytes]:
     return {value for act in acts for value in values_of(act.body)} & worked_out(who)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("who", EVERYBODY)
 def test_known_secrets_do_not_identify_other_claims_or_coverages(who: Who) -> None:
     known = [act for act in lived().acts if is_known(who, act)]

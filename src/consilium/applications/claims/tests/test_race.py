@@ -22,7 +22,7 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain, primary_of
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 NODES = 4
 PERSON = b"the same for all"

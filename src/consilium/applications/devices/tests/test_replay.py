@@ -189,6 +189,7 @@ async def test_files_are_read_in_the_zone_and_the_unit_of_their_patient(tmp_path
     assert (await replayed(folder))["differ"] == []
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_replay_agrees_with_the_expected_answers_of_the_test_data(test_data: Path) -> None:
     """All but the bulk, which `test_known_answers` has."""

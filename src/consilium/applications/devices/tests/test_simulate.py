@@ -22,6 +22,7 @@ async def run(folder: Path, seed: str, size: Size) -> Found:
         return await simulate(care.north, folder, size, seed, pass_time)
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", ["one", "two"])
 async def test_the_simulation_detects_every_injected_fault(seed: str, tmp_path: Path) -> None:

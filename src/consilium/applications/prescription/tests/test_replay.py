@@ -195,6 +195,7 @@ async def test_an_unknown_operation_fails_only_its_own_replay_case(tmp_path: Pat
     assert "unknown op 'burn'" in found["not_replayable"][0]["reason"]
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_replaying_the_recorded_cases_gives_the_expected_outcomes(test_data: Path) -> None:
     """All but the large case, and what is older than the clock of this node."""

@@ -269,6 +269,7 @@ async def test_capturing_again_resolves_a_transaction_whose_response_was_lost(
         assert known.made == 3
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_an_unsent_transaction_is_undone_after_it_expires(
     database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -15,7 +15,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 PREFIX = "9521001"
 PACKS = 6

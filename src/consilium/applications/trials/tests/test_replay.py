@@ -30,6 +30,7 @@ async def replayed(folder: Path, *options: str) -> dict[str, Any]:
     )
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_replaying_the_recorded_cases_gives_the_expected_results(test_data: Path) -> None:
     """Courses of trials, published randomisations, and what another system tells of participants."""

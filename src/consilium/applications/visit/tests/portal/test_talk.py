@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 
+import pytest
+
 from consilium.applications.visit.tests.portal.alone import Alone
 from consilium.applications.visit.tests.portal.talkers import Room, enter, sees, side_of, talkers as talkers
 from tests.portal.conftest import browser_program as browser_program
@@ -14,6 +16,7 @@ PATIENT, CLINICIAN = 0, 1
 FINGERPRINT = re.compile(r"(a=fingerprint:sha-256 )[0-9A-F]{2}")
 
 
+@pytest.mark.extended
 async def test_video_call_connects_and_survives_a_reload_or_a_change_of_device(
     talkers: Alone, web_packages: None
 ) -> None:
