@@ -17,6 +17,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.extended
 def test_the_simulators_steps_are_steps_of_the_models(tmp_path):
     steps, validator_sets, liars = [], set(), 0
     changing_seeds = [seed for seed in range(1, 30) if Schedule(seed, 5).changes_set]

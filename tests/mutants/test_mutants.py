@@ -158,6 +158,7 @@ def fault_in_timers(find: str, text: str) -> Mutant:
 FIRED_TWICE = ("        del self._deadlines_ms[kind]\n        return True, []", "        return True, []")
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_mutant_that_fails_a_test_is_killed(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mutation, "suites_for", lambda file: pytest_of("test_a_timer_fires_once_at_its_time"))

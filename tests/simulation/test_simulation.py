@@ -83,6 +83,7 @@ def test_a_schedule_does_not_depend_on_how_fast_the_machine_is(monkeypatch: pyte
     assert found == expected
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_schedule_is_the_same_in_another_process_with_another_hash_seed() -> None:
     places = ["6 4", "5 7", f"{OBSERVED} 6"]

@@ -61,11 +61,13 @@ def deposed() -> int:
     return cluster.checkers.view_changes
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_node_that_hides_its_batches_from_the_primary_cannot_depose_an_honest_primary() -> None:
     assert deposed() <= NODES  # itself, at most
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_without_forwarding_a_node_that_hides_batches_from_honest_primaries_deposes_them(
     monkeypatch: pytest.MonkeyPatch,

@@ -216,6 +216,7 @@ def test_the_legacy_offered_function_still_finds_hooks():
         applications.offered("nothing")
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_folder_without_a_manifest_is_loaded_by_its_legacy_file_names(tmp_path):
     source = program_with(tmp_path, "remedy")

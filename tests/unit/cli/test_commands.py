@@ -296,6 +296,7 @@ def test_a_membership_application_is_signed_and_strictly_validated() -> None:
         assert "institution's wallet" not in answer["detail"]
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_receipt_is_not_overwritten() -> None:
     Path("r").write_bytes(b"earlier")
@@ -353,6 +354,7 @@ def test_cluster_commands_report_a_missing_cluster() -> None:
     assert done.exit_code == 2
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_node_that_does_not_answer_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "RETRY_MAX_S", failover.RETRY_MIN_S)
@@ -500,6 +502,7 @@ def test_two_nodes_created_in_the_same_folder_do_not_collide() -> None:
     assert ports[1] > ports[0]
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1"])
 def test_a_name_that_the_terminal_cannot_encode_does_not_crash_a_command(encoding: str) -> None:

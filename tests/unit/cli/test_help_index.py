@@ -62,6 +62,7 @@ def test_nothing_heavy_is_imported_for_help(arguments: list[str]) -> None:
     assert said.stderr.rpartition("\n")[2] == ""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("line", "offered"),
     [

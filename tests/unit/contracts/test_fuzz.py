@@ -209,6 +209,7 @@ def test_every_fuzzed_operation_succeeds_or_is_rejected(application: str | None,
     check_memory(world.registry)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("application", SUBJECTS)
 @SLOW
 @given(SEEDS)

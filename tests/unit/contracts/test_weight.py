@@ -147,6 +147,7 @@ def context_of(
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("examples", [FEW_EXAMPLES, pytest.param(EXAMPLES, marks=pytest.mark.soak)])
 def test_no_generated_operation_costs_more_than_its_weight(examples: int) -> None:
     @settings(max_examples=examples)

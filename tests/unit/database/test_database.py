@@ -265,6 +265,7 @@ def test_a_full_database_file_is_reported_as_full(tmp_path):
         assert texts(database) == []
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_process_continues_after_the_server_restarts(tmp_path):
     with running_postgresql() as server:

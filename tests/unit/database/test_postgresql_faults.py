@@ -71,6 +71,7 @@ def proxied(postgresql, database_url):
         )
 
 
+@pytest.mark.extended
 @on_postgresql
 def test_a_write_whose_commit_is_cut_succeeds_exactly_if_it_is_stored(proxied, database_url, monkeypatch):
     proxy, backend = proxied
@@ -120,6 +121,7 @@ def test_a_user_without_the_table_of_commits_can_write(proxied, database_url):
     assert query(database_url, "SELECT count(*) FROM database_commits") == [1]
 
 
+@pytest.mark.extended
 def test_a_commit_that_no_standby_has_confirmed_is_not_acknowledged(monkeypatch):
     with running_postgresql(REPLICATION_SETTINGS) as primary, ThreadPoolExecutor(1) as thread:
         url = primary.url("postgres")
@@ -142,6 +144,7 @@ def test_a_commit_that_no_standby_has_confirmed_is_not_acknowledged(monkeypatch)
         ]  # The second commit still waits, and is invisible.
 
 
+@pytest.mark.extended
 @on_postgresql
 def test_a_silent_connection_is_given_up_and_a_long_statement_is_not(proxied, database_url, monkeypatch):
     proxy, backend = proxied

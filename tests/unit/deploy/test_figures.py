@@ -142,6 +142,7 @@ def test_every_alert_has_a_valid_remedy_command_and_documentation_link(rule: dic
     assert not heading or heading in anchors_of(PROJECT / page)
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_each_failure_triggers_only_its_own_alert(tmp_path: Path) -> None:
     promtool = program("promtool")

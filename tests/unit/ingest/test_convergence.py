@@ -174,6 +174,7 @@ async def record(sources, crash, monkeypatch):
     await care.tick()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_every_history_of_imports_ends_with_the_same_chart(opened, monkeypatch, seed):
     chance = random.Random(seed)

@@ -468,6 +468,7 @@ async def test_hl7_versions_are_ordered_as_the_sender_states(sources, route):
     assert await erasures_of(sources.session, sources.account()) == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "routes", [("mllp", "mllp"), ("file", "file"), ("mllp", "file"), ("file", "mllp")], ids="+".join
 )

@@ -120,6 +120,7 @@ def test_both_verifiers_reject_a_forged_receipt(case: Forged) -> None:
     assert by_twin(case, case.receipt) is None
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @by_case
 def test_a_receipt_with_any_byte_changed_is_rejected(case: Case) -> None:
@@ -128,6 +129,7 @@ def test_a_receipt_with_any_byte_changed_is_rejected(case: Case) -> None:
     assert [raw for raw in changed[::3] if by_twin(case, raw)] == []
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @by_case
 def test_a_changed_receipt_is_rejected_even_with_a_corrected_checksum(case: Case) -> None:

@@ -50,6 +50,7 @@ def test_building_a_whole_trie_matches_applying_the_same_changes(
         assert bucket == bucket_of([pair for pair in pairs if trie_nodes.node_key(key[0], pair[0]) == key])
 
 
+@pytest.mark.extended
 @given(counts, st.integers(0, 60), st.integers(1, 20))
 def test_the_node_at_every_prefix_matches_its_rebuilt_subtree(count: int, crowded: int, depth: int) -> None:
     pairs = pairs_of(count, crowded, depth)

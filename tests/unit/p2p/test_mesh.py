@@ -138,6 +138,7 @@ async def test_a_removed_member_is_disconnected_and_stays_out(net: Any) -> None:
     await net.connected([one, two, three])
 
 
+@pytest.mark.extended
 async def test_a_banned_peer_is_disconnected_and_reconnects_after_the_ban(net: Any, fast: MeshPolicy) -> None:
     one, two, three = await net.full(3, policy=replace(fast, ban_first_s=3.0))
     for other in (two, three):
@@ -292,6 +293,7 @@ async def test_run_returns_when_the_mesh_is_stopped(net: Any) -> None:
     assert one.mesh.connected() == frozenset()
 
 
+@pytest.mark.extended
 async def test_a_silent_peer_is_dropped_and_its_outbox_freed(net: Any, fast: MeshPolicy) -> None:
     # The second handshake and the filling must end before the first channel's silence does.
     node = await net.node(1, policy=replace(fast, silence_timeout_s=3.0))
@@ -324,6 +326,7 @@ async def test_a_peer_that_sends_heartbeats_but_never_reads_is_disconnected(
     assert node.mesh.peers()[0].outbox_bytes == 0
 
 
+@pytest.mark.extended
 async def test_a_blocked_handler_does_not_cause_a_disconnect(net: Any, fast: MeshPolicy) -> None:
     one, two = await net.full(2, policy=replace(fast, silence_timeout_s=1.0))
     two.gate.clear()

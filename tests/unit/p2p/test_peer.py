@@ -124,6 +124,7 @@ async def test_a_link_sends_the_outbox_in_order(fast: MeshPolicy, socket: Script
     assert await asyncio.wait_for(running, TIMEOUT_S) == "enough"
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_heartbeats_keep_a_link_open_and_silence_closes_it(
     fast: MeshPolicy, socket: ScriptedSocket

@@ -145,6 +145,7 @@ def test_the_full_run_has_the_gate_every_extended_part_and_both_ends_of_the_rang
     assert any(line.startswith("scripts/test --newest --integration --extended") for line in log)
 
 
+@pytest.mark.extended
 def test_the_parts_together_run_the_steps_of_the_full_run(checkout):
     steps_of_full_run = {*run_ci(checkout, ".ci/full")[1]}
     (checkout / "log").write_text("")

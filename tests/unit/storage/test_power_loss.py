@@ -108,6 +108,7 @@ def usable(folder: Path, cut: Cut, *, honest: bool = True) -> None:
     LevelKV(folder).close()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.8])
 @pytest.mark.parametrize("loss", [_zeros, _holes, _short, _garbage])
 def test_the_vault_is_usable_after_power_loss_during_an_upload(

@@ -42,6 +42,7 @@ def typed_now() -> Iterator[None]:
     start_time._BEGAN.set(None)
 
 
+@pytest.mark.extended
 async def test_the_however_late_option_returns_an_old_unreported_result(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)

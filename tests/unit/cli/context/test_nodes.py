@@ -52,6 +52,7 @@ async def test_another_node_on_the_port_of_a_stopped_node_is_detected(tmp_path: 
             await target(str(folder)).status()
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_connecting_by_folder_trusts_the_nodes_own_tls_certificate(tmp_path: Path) -> None:
     certificate, key = self_signed(tmp_path)

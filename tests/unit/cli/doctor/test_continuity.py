@@ -14,6 +14,7 @@ from consilium.node.consensus.block_time import AHEAD_MS_MAX, block_time_status
 from consilium.runtime.clock import wall_ms
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_backup_is_overdue_after_26_hours_or_a_change_of_keys(sick, tmp_path):
     def reports():

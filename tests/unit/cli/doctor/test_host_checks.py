@@ -111,6 +111,7 @@ def test_doctor_suggests_another_rpc_port_if_the_port_is_taken(sick: Any) -> Non
     assert "is taken by" in finding.detail
 
 
+@pytest.mark.extended
 @ON_LINUX
 def test_doctor_suggests_killing_the_process_on_the_p2p_port(sick: Any) -> None:
     listens = "import socket, sys; s = socket.create_server(('127.0.0.1', int(sys.argv[1])))"

@@ -170,6 +170,7 @@ async def test_calls_go_to_the_first_node_that_answers_and_stay_there() -> None:
         assert running.metrics.value("consilium_rpc_seconds_count", method="node.status", outcome="ok") == 3
 
 
+@pytest.mark.extended
 async def test_submit_to_all_sends_a_transaction_to_every_reachable_node() -> None:
     async with served() as one, served() as other:
         async with RpcClient([one.url, await dead_url(), other.url]) as rpc:

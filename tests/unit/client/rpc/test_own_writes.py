@@ -144,6 +144,7 @@ async def test_a_node_started_from_a_later_snapshot_counts_as_caught_up(
         assert await rpc.state(b"k") == (b"new", 19)
 
 
+@pytest.mark.extended
 async def test_every_read_refuses_a_node_that_lacks_the_last_write(impatient) -> None:
     """The calls have no parameters, so a call that reaches the node fails with another code."""
     assert METHODS.keys() >= own_writes.NEVER_WAIT | own_writes.COMMITTED_READS

@@ -121,6 +121,7 @@ def test_the_built_in_lists_refer_only_to_their_own_entries():
         assert classes.keys() >= {*drug_class.parents, *drug_class.cross_reacts}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("step", [20, pytest.param(1, marks=pytest.mark.soak)])
 def test_an_rxnorm_product_is_never_reported_as_unrelated_to_its_own_ingredients(test_data, step):
     text = (test_data / "medications/rxnorm-products.csv").read_text()

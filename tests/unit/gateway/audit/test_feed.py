@@ -106,6 +106,7 @@ async def test_a_locked_database_delays_the_event_and_not_the_response(database,
     assert outbox.AuditOutbox(database).count_pending() == 1
 
 
+@pytest.mark.extended
 async def test_each_request_reaches_the_siem_without_names_or_queries(database, tmp_path):
     async with siem(tmp_path) as server:
         feed = feed_to(database, tmp_path, **server.settings)

@@ -214,6 +214,7 @@ async def test_an_untrusted_certificate_is_reported(hospital: Hospital, follow, 
     await runner.cleanup()
 
 
+@pytest.mark.extended
 async def test_an_export_with_a_missing_file_is_requested_again(
     hospital: Hospital, road: KeepingRoad, follow
 ) -> None:
@@ -229,6 +230,7 @@ async def test_an_export_with_a_missing_file_is_requested_again(
     assert len(hospital.exports) == 2
 
 
+@pytest.mark.extended
 async def test_another_process_resumes_a_running_export(
     hospital: Hospital, road: KeepingRoad, follow
 ) -> None:

@@ -102,6 +102,7 @@ async def test_an_entry_without_an_id_is_held_in_the_review_queue(hospital, foll
     }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("issue", "is_failure"),
     [

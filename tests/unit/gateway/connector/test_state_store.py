@@ -52,6 +52,7 @@ def test_pages_and_counts_cover_one_server_and_nothing_is_in_plaintext(database)
     assert store.pending_batches(b"", 5) == []
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_only_one_connector_follows_a_server(database, hospital, road, follow):
     hospital.put(patient())

@@ -16,6 +16,7 @@ from tests.unit.gateway.connector.conftest import KeepingRoad, allergy, patient
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("can_export", [False, True])
 async def test_existing_and_new_resources_are_imported_once(
     hospital: Hospital, road: KeepingRoad, follow, can_export
@@ -35,6 +36,7 @@ async def test_existing_and_new_resources_are_imported_once(
     assert road.stands["Condition/c3"]["note"] == [{"text": "milder"}]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("way", ["history", "deleted", "comparison"])
 async def test_a_deleted_resource_is_retracted(hospital: Hospital, road: KeepingRoad, follow, way) -> None:
     hospital.has_history, hospital.can_export = way == "history", way == "deleted"

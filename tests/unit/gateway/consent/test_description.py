@@ -130,6 +130,7 @@ def drafts(draw: st.DrawFn) -> Draft:
     return Draft(PATIENT, PATIENT, tuple(provisions), tuple(conditions))
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @given(drafts())
 def test_any_draft_can_be_described_and_round_trips_if_it_can_be_exported(draft: Draft) -> None:

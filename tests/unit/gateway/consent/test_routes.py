@@ -63,6 +63,7 @@ def matches(bundle: dict[str, Any]) -> list[dict[str, Any]]:
     return [one["resource"] for one in bundle["entry"] if one["search"]["mode"] == "match"]
 
 
+@pytest.mark.extended
 async def test_a_proposal_is_pending_until_the_patient_grants_it(endpoint: Endpoint, tmp_path: Path) -> None:
     care, patient = endpoint.care, endpoint.care.petra.identity.hex()
     notes = await care.import_notes(1)

@@ -46,6 +46,7 @@ class One:
         return self.one
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("purpose", ["TREAT", "BTG"])
 async def test_hidden_records_do_not_change_any_byte_of_a_response(database, purpose: str) -> None:
     async with network() as care:

@@ -152,6 +152,7 @@ async def erase_patient(care):
     await erasure.request(care.patient, "consent-withdrawn")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("end", [dismiss_guests, revoke_consents, erase_patient])
 async def test_the_patient_ends_access_although_the_chart_is_cached(gateway, end):
     # The first failed use deletes a grant, so each kind of use gets a grant of its own.

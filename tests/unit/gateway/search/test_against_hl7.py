@@ -79,6 +79,7 @@ def expectations(parameter, has):
         )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [1, 6])
 def test_every_parameter_finds_what_hl7s_expression_finds(seed):
     differing, fruitful = differences(chart_of(generate_bundle(seed, 80)))

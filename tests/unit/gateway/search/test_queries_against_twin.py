@@ -74,6 +74,7 @@ def criteria(draw, kind):
     return (name, text), meeting
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @settings(max_examples=300, deadline=None)
 @given(st.data())

@@ -9,6 +9,7 @@ from consilium.gateway.smart.clients import PORTAL
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("parameters", "age_s", "is_accepted"),
     [

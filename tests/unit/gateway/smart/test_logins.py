@@ -38,6 +38,7 @@ async def test_a_login_maps_to_a_practitioner_on_the_ledger(north) -> None:
     assert asked.decision.reader == asker.session.identity
 
 
+@pytest.mark.extended
 async def test_repeated_logins_reuse_the_practitioner_and_the_session_key(north) -> None:
     tokens = [await north.login() for _ in range(10)]  # the ledger has room for eight sessions
     askers = [await north.smart.askers.asker(one["access_token"]) for one in tokens]

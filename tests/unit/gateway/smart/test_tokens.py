@@ -254,6 +254,7 @@ async def test_a_client_cannot_revoke_another_clients_tokens(north, service) -> 
     assert await north.code_of(tokens["access_token"]) == "ok"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["12", f"{MRN}|12", wallet_of("petra").identity.hex()])
 async def test_an_ehr_launches_an_application_for_a_patient(north, name) -> None:
     petra = wallet_of("petra")

@@ -280,6 +280,7 @@ async def test_a_result_for_the_institutions_own_order_triggers_a_notification(
         assert (await one.hook.next())["events"] == wanted
 
 
+@pytest.mark.extended
 async def test_a_proposed_consent_triggers_a_notification(database, monkeypatch: pytest.MonkeyPatch) -> None:
     """The one that waited before anybody subscribed is no news."""
     drafts = Drafts(database)

@@ -66,6 +66,7 @@ def cases(client, kind, names):
             yield [*(query | {name: f"lt{BETWEEN}"}).items(), (name, "ge2011")], set()
 
 
+@pytest.mark.extended
 @for_each("kind", [kind for kind, one in REQUIREMENTS.items() if one.searches])
 async def test_each_search_finds_exactly_its_matches_by_get_and_post(client, kind):
     for combination in REQUIREMENTS[kind].searches.split():

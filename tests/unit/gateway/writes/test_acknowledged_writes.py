@@ -16,6 +16,7 @@ from tests.unit.gateway.writes.own_ids_fixtures import before_and_after, desk as
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.extended
 async def test_any_number_of_updates_keeps_one_resource(desk):
     count = 2 * VERSIONS_MAX
     await desk.put(desk.pulse(1, id="o1"))

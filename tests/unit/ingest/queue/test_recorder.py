@@ -66,6 +66,7 @@ CUTS = [
 ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("cuts", CUTS, ids="+".join)
 @pytest.mark.parametrize("is_at_once", [True, False], ids=["deleted at once", "deleted later"])
 async def test_deletions_are_applied_despite_interruptions(opened, monkeypatch, cuts, is_at_once):

@@ -85,6 +85,7 @@ async def test_two_gateways_give_a_patient_one_account_and_record_each_result_on
         assert recorded == observations | patients
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("step", ["take", "put_envelopes", "submit", "wait"])
 async def test_another_gateway_takes_over_from_a_frozen_one_and_nothing_is_recorded_twice(
     opened, monkeypatch, step
@@ -249,6 +250,7 @@ async def test_a_restore_without_the_journal_suspends_enrolment_until_it_is_conf
         await hospital.road.take(delivery(BOB))
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_an_outage_of_the_server_loses_nothing_that_was_acknowledged(tmp_path, monkeypatch):
     monkeypatch.setattr(pipeline, "TRY_AGAIN_MS", 50)

@@ -254,6 +254,7 @@ def test_no_field_of_a_generated_document_is_ignored():
     assert (tried_count > 50, ignored) == (True, [])
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("pattern", "find_ignored", "count"),

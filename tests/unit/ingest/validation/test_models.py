@@ -122,6 +122,7 @@ class Inventor:
         return value
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @for_each("name", sorted(resource_types()))
 def test_valid_r4_passes_both_the_validator_and_the_reference_models(name: str) -> None:

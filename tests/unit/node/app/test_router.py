@@ -581,6 +581,7 @@ def seeds() -> dict[Kind, list[bytes]]:
 SEEDS = seeds()
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(

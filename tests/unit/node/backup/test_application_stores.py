@@ -72,6 +72,7 @@ def rows(database, tables):
         }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("source", ["backup", "journal"])
 def test_every_row_of_the_application_stores_is_restored(institution, source):
     institution.schemas += SCHEMAS

@@ -257,6 +257,7 @@ def test_the_journal_restores_later_changes(institution, monkeypatch):
         assert transaction.next_number("notes") == 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["first", "last", "head", "keys", "damaged", "unrecorded", "operator"])
 def test_a_restore_with_an_incomplete_journal_suspends_clients(institution, fault):
     institution.back_up()

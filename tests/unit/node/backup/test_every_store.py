@@ -113,6 +113,7 @@ def test_the_journal_restores_insertions_updates_and_deletions_in_every_table(ho
     assert readable_rows(hospital.database, tables) == expected
 
 
+@pytest.mark.extended
 async def test_users_see_their_work_after_a_restore_and_nothing_about_an_erased_patient(hospital):
     replies = {b"ada": (ADA,), b"both": (ADA, BEA), b"unnamed": ()}
 

@@ -37,6 +37,7 @@ def lists_of(database):
     return PatientListStore(database, IntakeJournal(database), ["urn:mrn"])
 
 
+@pytest.mark.extended
 def test_the_backup_and_the_journal_restore_review_items_and_decisions(hospital):
     queue = ReviewQueue(hospital.database)
     queue.hold(finding(b"unchanged", accounts=[NORA]))
@@ -53,6 +54,7 @@ def test_the_backup_and_the_journal_restore_review_items_and_decisions(hospital)
     assert ReviewQueue(hospital.database).hold(finding(b"next")) == last + 1
 
 
+@pytest.mark.extended
 def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(hospital):
     database = hospital.database
     ReviewQueue(database).hold(finding(identifiers=[number("5120")]))
@@ -76,6 +78,7 @@ def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(h
     hospital.back_up()
 
 
+@pytest.mark.extended
 def test_a_restore_keeps_the_deletion_of_a_fhir_list(hospital):
     lists_of(hospital.database).write("List", "ward", {"id": "ward"})
     hospital.back_up()

@@ -133,6 +133,7 @@ async def hospital(institution, monkeypatch):
         yield hospital
 
 
+@pytest.mark.extended
 async def test_acknowledged_writes_are_recorded_once_whether_or_not_they_were_still_queued(hospital):
     await hospital.send(admission("A01"))
     _, admission_count = await hospital.record()
@@ -155,6 +156,7 @@ async def test_acknowledged_writes_are_recorded_once_whether_or_not_they_were_st
     assert await hospital.record() == expected_chart
 
 
+@pytest.mark.extended
 async def test_a_repeated_message_brings_back_the_records_whose_envelopes_are_lost(hospital):
     messages = admission("A01"), result(number=2)
     await hospital.send(*messages)
@@ -171,6 +173,7 @@ async def test_a_repeated_message_brings_back_the_records_whose_envelopes_are_lo
     assert await hospital.record() == (current_ids, total_count)
 
 
+@pytest.mark.extended
 async def test_a_lost_resource_is_reported_as_missing_until_its_request_is_repeated(hospital):
     async def write(desk):
         _, created = await desk.send("POST", "Observation", desk.pulse(61), 201)

@@ -49,6 +49,7 @@ def author(store: Store, chain: Chain) -> Iterator[Node]:
     bucket.close()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("fault", "back"), [("silent", False), ("fails_all", ""), ("keeps", set()), ("locked", set())]
 )

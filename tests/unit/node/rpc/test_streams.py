@@ -180,6 +180,7 @@ async def test_a_disk_that_fails_halts_the_node() -> None:
         assert len(broken) == 1
 
 
+@pytest.mark.extended
 async def test_a_64_mb_study_is_streamed_without_being_held_in_memory(tmp_path: Path) -> None:
     """Sealed, sent, stored, fetched and opened in this one process: at no time much more than a few pieces."""
     size = 64

@@ -283,6 +283,7 @@ async def test_a_lying_peer_is_penalised_and_others_are_asked(world: World, lie:
     assert world.faulty() == {liar}
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("lie", list(LIES))
 async def test_one_honest_peer_is_enough_to_fetch_a_snapshot(world: World, lie: str) -> None:

@@ -101,6 +101,7 @@ async def test_each_plain_http_request_logs_in_at_the_proxy():
     assert requests == [(f"http://{HOST}/tsa", "Basic YTpi")] * 2
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_the_object_store_is_reached_through_the_proxy(tmp_path):
     def ask_for_bucket(outbound):

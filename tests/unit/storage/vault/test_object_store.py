@@ -107,6 +107,7 @@ DIALECTS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=DIALECTS)
 @pytest.mark.usefixtures("small_parts")
 def test_every_store_variant_supports_put_get_and_erase(dialect: dict[str, object]) -> None:
@@ -127,6 +128,7 @@ def test_every_store_variant_supports_put_get_and_erase(dialect: dict[str, objec
 # ---- erasing
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["locked", "keeps"])
 @pytest.mark.parametrize("versions", ["", "Enabled"])
 def test_an_erasure_is_incomplete_until_the_store_has_deleted_the_object(fault: str, versions: str) -> None:

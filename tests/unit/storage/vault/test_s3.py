@@ -151,6 +151,7 @@ def test_a_stream_that_does_not_match_its_digest_stores_nothing(
     assert vault.get(digest_of(envelope)) == envelope
 
 
+@pytest.mark.extended
 def test_an_object_modified_in_the_bucket_is_detected(vault: S3Vault, bucket: Bucket) -> None:
     for envelope in (SMALL, LARGE):
         digest = digest_of(envelope)
@@ -305,6 +306,7 @@ def test_prefixes_separate_nodes_that_share_a_bucket(address: BucketAddress, vau
     other.close()
 
 
+@pytest.mark.extended
 def test_an_unreachable_store_is_reported_as_unavailable(address: BucketAddress) -> None:
     for broken in (
         BucketAddress("http://127.0.0.1:9", "us-east-1", address.bucket, "", "key", "secret"),

@@ -201,6 +201,7 @@ async def test_deciding_by_plan_applies_no_criterion_to_a_repeated_request_or_an
     assert await decide(await insurer.send("bea", request("again"))) == "pended"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("days", "state", "is_withheld"), [(-1, "paid", True), (0, "granted", True), (1, "granted", False)]
 )
@@ -237,6 +238,7 @@ async def test_a_patients_payment_and_the_automatic_batch_do_not_affect_each_oth
     assert total_paid(payments, "USD") == share == 20_00
 
 
+@pytest.mark.extended
 async def test_two_gateways_keep_one_daily_limit_and_pay_once(insurer):
     claims = [await insurer.bill(name, days_ago) for name in ("ada", "bea") for days_ago in (1, 2)]
     await insurer.run(claim_max="100", daily_max="300", pay=False)
@@ -252,6 +254,7 @@ async def test_two_gateways_keep_one_daily_limit_and_pay_once(insurer):
     assert await insurer.payment_totals() == [500_00]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("step", ["answer", "pay"])
 @pytest.mark.parametrize("has_committed", [False, True])
 async def test_a_lost_response_repeats_no_approval_and_no_payment(insurer, monkeypatch, step, has_committed):
@@ -278,6 +281,7 @@ async def test_a_lost_response_repeats_no_approval_and_no_payment(insurer, monke
     assert (await insurer.payment_totals(), await insurer.store.waiting()) == ([200_00], [])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("was_paid", [False, True])
 async def test_a_restore_forgets_neither_the_spending_nor_a_payment(insurer, was_paid):
     limits = {"claim_max": "100", "daily_max": "250"}

@@ -111,6 +111,7 @@ async def test_a_voucher_reveals_its_order_only_if_the_order_was_not_pooled_with
         assert (await traced(there, single.vouchers[0], orders))[-1] == (alone,)
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_the_largest_pool_fits_into_one_transaction() -> None:
     async with market(people=13) as there:

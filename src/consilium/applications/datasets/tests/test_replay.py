@@ -108,6 +108,7 @@ async def test_replay_runs_each_step_as_the_actor_named_in_the_file(tmp_path: Pa
     assert (found["differ"], found["agree"]) == ([], 1)
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_replay_agrees_with_the_recorded_answers(
     test_data: Path, monkeypatch: pytest.MonkeyPatch

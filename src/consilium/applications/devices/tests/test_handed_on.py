@@ -31,6 +31,7 @@ async def hand_on(book: DeviceDatabase, now_ms: int, *, is_cleared: bool) -> Non
     await book.take_up(1)
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(30))
 async def test_no_reading_of_the_new_patient_reaches_the_previous_patients_chart(

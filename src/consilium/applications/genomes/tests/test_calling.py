@@ -143,6 +143,7 @@ def test_an_uncertain_result_gives_its_reason(call):
         assert reason in result.conclusion
 
 
+@pytest.mark.extended
 @needs_data
 @pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("bcftools"), reason="bcftools is not installed; see .ci/install-tools")

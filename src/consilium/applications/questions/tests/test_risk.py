@@ -159,6 +159,7 @@ async def admit_east(care):
     return care.session(wallet)
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_a_joint_model_is_calibrated_once_elsewhere_and_published_with_its_cohort(tmp_path):
     study = risk_fixtures.STUDY | {

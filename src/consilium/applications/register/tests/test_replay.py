@@ -72,6 +72,7 @@ async def test_a_research_subject_is_reported_as_not_replayable(tmp_path: Path) 
     assert "no register has it" in found["not_replayable"][0]["reason"]
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_replayed_registry_cases_match_their_recorded_answers(test_data: Path) -> None:
     """What was registered, as ClinicalTrials.gov had it on the days that the files name."""

@@ -258,6 +258,7 @@ async def test_an_opened_pack_is_blocked_and_reported(holders):
     assert await maker.record(parts[1]) == ["ok"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("outcome", ["both are fit", "unpacked", "case destroyed"])
 async def test_each_product_in_a_container_has_its_own_decision(holders, outcome):
     maker, _ = holders

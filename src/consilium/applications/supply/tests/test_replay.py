@@ -145,6 +145,7 @@ async def test_replay_checks_scan_and_document_cases_against_their_expected_resu
     assert [one["step"] for one in differing["differences"]] == [2]
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_the_shared_supply_cases_replay_with_their_expected_results(test_data: Path) -> None:
     """All but the large case."""

@@ -31,6 +31,7 @@ REQUEST = {
 }
 
 
+@pytest.mark.extended
 async def test_a_wallet_needs_the_permission_and_the_patients_consent_to_immunizations(
     database: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

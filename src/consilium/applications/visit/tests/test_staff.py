@@ -30,6 +30,7 @@ def ended(here: Clinic, until_ms: int) -> str:
     return codec.encode(said.body).hex()
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 async def test_ending_a_visit_with_both_signatures_pays_the_clinic() -> None:
     async with clinic() as here:

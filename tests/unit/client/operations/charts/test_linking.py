@@ -190,6 +190,7 @@ async def test_linking_again_changes_nothing(two: Two) -> None:
     assert await history.consents_of(two.care.rpc, two.eve.identity) == consents  # type: ignore[arg-type]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("at", range(0, 120, 9))
 async def test_interrupted_linking_resumes(two: Two, at: int) -> None:
     await two.deny(two.ada, two.care.west)
@@ -497,6 +498,7 @@ async def test_a_link_ends_even_if_a_legal_hold_retains_its_record(two: Two) -> 
     assert await linking.links_of(two.care.north, two.ada) == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("at", range(0, 96, 8))
 async def test_interrupted_unlinking_resumes(two: Two, at: int) -> None:
     await two.deny(two.ada, two.care.west)

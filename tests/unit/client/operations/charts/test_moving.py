@@ -252,6 +252,7 @@ def test_a_malformed_provenance_note_is_ignored(garbage: bytes) -> None:
     assert moving._note_references(access.Opened(bytes(16), garbage, header)) == (("", b""), ("", b""))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("at", range(30))
 async def test_an_interrupted_move_resumes(care: MemoryNetwork, at: int) -> None:
     """Cut off at any call to the node: the patient still reads the record, once, and the same call ends it."""

@@ -56,6 +56,7 @@ def as_the_other(side: int, text: str) -> list[str]:
     return [json.dumps([presence, to, number, words, "ab" * 64])]
 
 
+@pytest.mark.extended
 async def test_video_call_is_aborted_if_the_server_tampers_with_signaling(
     talkers: Alone, web_packages: None
 ) -> None:
