@@ -264,9 +264,11 @@ def number(path_text: str) -> OfficialNumber:
     return official_number(scheme.strip(), digits)
 
 
-def nodes(context: typer.Context, locations: list[str] | None) -> list[Node]:
+def nodes(context: typer.Context, locations: list[str] | None) -> list[Node] | None:
     """Resolve an option's node folders or URLs, as a Typer `callback`. Raises the same errors as `--node`."""
-    return [] if context.resilient_parsing else [find_node(context, location) for location in locations or ()]
+    if context.resilient_parsing or not locations:
+        return None
+    return [find_node(context, location) for location in locations]
 
 
 @asynccontextmanager
