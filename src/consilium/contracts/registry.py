@@ -184,6 +184,9 @@ _NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = (
 _SEVENTH: Final = tuple(
     {contract.name: contract for contract in (*_SIXTH, *_CHANGED_IN_SEVENTH, *_NEW_IN_SEVENTH)}.values()
 )
+_CHANGED_IN_EIGHTH: Final[tuple[Contract, ...]] = ()
+"""The contracts that protocol version 8 changes. Each replaces version 7's contract of the same name."""
+_EIGHTH: Final = tuple({contract.name: contract for contract in (*_SEVENTH, *_CHANGED_IN_EIGHTH)}.values())
 _KEPT_AFTER_RETURN: Final = (managed.CONTRACT, offline_key.CONTRACT)
 """The contracts that a network keeps if it returns from version 7 to an earlier one. Protected accounts and online keys
 keep their limits, so they also need the operations that satisfy and renew them.
@@ -197,6 +200,7 @@ SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     5: _FIFTH,
     6: _SIXTH,
     7: _SEVENTH,
+    8: _EIGHTH,
 }
 """The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]
@@ -290,7 +294,22 @@ class Registry:
         return governance.next_validators(state, current)
 
 
-class _RegistryBeforePowers(Registry):
+class _RegistryBeforeCare(Registry):
+    """The registry of a protocol version before 8, which never applies the rules that `has_care_rules` selects."""
+
+    def run(self, operation: Operation, context: OperationContext) -> bytes:
+        """Execute one operation like `Registry.run`, even if the block's time is after the activation of version 8."""
+        state = context.state
+        if not state.recall(switches.has_care_rules, context.time_ms):
+            return super().run(operation, context)
+        state.put(switches.CARE_DEFERRED, b"1")
+        try:
+            return super().run(operation, context)
+        finally:
+            state.delete(switches.CARE_DEFERRED)
+
+
+class _RegistryBeforePowers(_RegistryBeforeCare):
     """The registry of a protocol version before 7, which never applies the rules that `has_strict_powers` selects."""
 
     def run(self, operation: Operation, context: OperationContext) -> bytes:
@@ -355,12 +374,13 @@ class Rulebook:
                 contracts = [*self._shared[contract.version], *contracts]
             else:
                 contracts.append(self._applications[contract.name, contract.version])
-        has_powers = any(
-            contract.name == rules.SHARED and contract.version >= rules.POWERS_VERSION_MIN
-            for contract in active_versions
+        protocol_version = max(
+            (contract.version for contract in active_versions if contract.name == rules.SHARED), default=0
         )
-        if has_powers:
+        if protocol_version >= rules.CARE_VERSION_MIN:
             return Registry(contracts)
+        if protocol_version >= rules.POWERS_VERSION_MIN:
+            return _RegistryBeforeCare(contracts)
         return _RegistryBeforePowers([*contracts, *(_KEPT_AFTER_RETURN if had_powers else ())])
 
 

@@ -19,6 +19,8 @@ SHARED: Final = "shared"
 """The name of the shared contracts, whose version is the protocol version."""
 POWERS_VERSION_MIN: Final = 7
 """The first protocol version with the stricter rules for representatives, recoveries and the keys of the deceased."""
+CARE_VERSION_MIN: Final = 8
+"""The first protocol version in which a correction and a consent for treatment are bases for writing."""
 SWITCHES_MAX: Final = 96
 WAITING_MAX: Final = 8
 """The maximum number of pending upgrades."""
@@ -88,6 +90,8 @@ POWERS_DEFERRED: Final = keys.RULES + b"deferred"
 The parent's time selects a block's contracts, so the first block after the activation time still has the older version.
 Nodes that lack version 7 execute that block too, and must get the same result.
 """
+CARE_DEFERRED: Final = keys.RULES + b"deferred8"
+"""The counterpart of POWERS_DEFERRED for the last block before protocol version 8."""
 
 
 def protocol_version(state: StateReader, time_ms: int) -> int:
@@ -111,3 +115,10 @@ def has_strict_powers(state: StateReader, time_ms: int) -> bool:
         return False
     is_strict_since_genesis = protocol_version(state, 0) >= POWERS_VERSION_MIN
     return is_strict_since_genesis or state.get(POWERS_DEFERRED) is None
+
+
+def has_care_rules(state: StateReader, time_ms: int) -> bool:
+    """Return whether the network has activated the rules of protocol version 8."""
+    if protocol_version(state, time_ms) < CARE_VERSION_MIN:
+        return False
+    return protocol_version(state, 0) >= CARE_VERSION_MIN or state.get(CARE_DEFERRED) is None

@@ -25,6 +25,7 @@ import msgspec
 from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.operation import Contract, EventKind, OperationSpec, Quota, Rank
 from consilium.contracts.kernel.switches import (
+    CARE_VERSION_MIN as CARE_VERSION_MIN,
     NAME_CHARS_MAX as NAME_CHARS_MAX,
     POWERS_VERSION_MIN as POWERS_VERSION_MIN,
     SHARED as SHARED,

@@ -14,6 +14,7 @@ from consilium.contracts.api import (
     credentials,
     fields,
     foreign,
+    has_care_rules,
     has_strict_powers,
     identity,
 )
@@ -36,6 +37,7 @@ PROOF_AGE_MS_MAX: Final = 60 * 60 * 1000
 SUPPORTED_VERSIONS: Final = (6,)
 """The other network's protocol versions that this network accepts before it activates version 7."""
 SUPPORTED_VERSIONS_FROM_7: Final = (6, 7)
+SUPPORTED_VERSIONS_FROM_8: Final = (6, 7, 8)
 LINKS_MAX: Final = 32
 INSTITUTIONS_MAX: Final = 64
 ADDRESSES_MAX: Final = 8
@@ -215,9 +217,13 @@ INSTITUTIONS: Final = application_slot(NAME, "institutions", (ID_BYTES,), Foreig
 def require_supported(state: StateReader, remote_version: int, time_ms: int) -> int:
     """Return the other network's protocol version, or raise Refused `federation.unsupported_version`.
 
-    Version 7 is accepted only after this network's own vote for it, because nodes that lack it refuse such a link.
+    Versions 7 and 8 are accepted only after this network's own vote for them, because older nodes refuse such a link.
     """
-    versions = SUPPORTED_VERSIONS_FROM_7 if has_strict_powers(state, time_ms) else SUPPORTED_VERSIONS
+    versions: tuple[int, ...] = SUPPORTED_VERSIONS
+    if has_care_rules(state, time_ms):
+        versions = SUPPORTED_VERSIONS_FROM_8
+    elif has_strict_powers(state, time_ms):
+        versions = SUPPORTED_VERSIONS_FROM_7
     if remote_version not in versions:
         raise UNSUPPORTED_VERSION(f"the other network runs protocol version {remote_version}")
     return remote_version

@@ -114,6 +114,17 @@ def test_a_network_with_version_7_links_to_versions_6_and_7(world):
     assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
 
 
+def test_a_network_with_version_8_links_to_versions_6_to_8(world):
+    switches = rules.Switches([rules.Switched(rules.SHARED, 8, 0, True)], [])
+    world.state.apply([(rules.SWITCHES.key(), codec.encode(switches))])
+    remote = linked(world)
+    for version in (7, 8):
+        remote.run_version(version)
+        world.ok(NORTH, remote.recognising(replace(NETWORK, name=f"Version {version}")))
+    remote.run_version(9)
+    assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
+
+
 def test_a_foreign_reader_needs_a_consent_that_names_them_or_their_institution(world, remote):
     world.ok(NORTH, remote.admitting())
     assert DORA.id != READER
