@@ -84,6 +84,9 @@ def _prepare_folder(folder: Path, *, create: bool) -> None:
 
 def _open(folder: Path, *, create: bool, write_buffer_bytes: int, cache_bytes: int, table_bytes: int) -> Any:
     """Open the store, first truncating any unwritten log tail that a power loss left."""
+    with disk_errors.translate_disk_errors(folder):
+        if (damaged_file := log_tail.damaged_length(folder)) is not None:
+            raise Refused("store.corrupt", f"{damaged_file}: the length of a record is damaged")
     try:
         return _open_as_is(folder, create, write_buffer_bytes, cache_bytes, table_bytes)
     except Refused as refusal:

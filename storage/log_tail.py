@@ -1,9 +1,12 @@
-"""Truncate the allocated but unwritten space that a power loss leaves at the end of a LevelDB log.
+"""Tell an unfinished write from damage at the end of a LevelDB log.
 
-That space reads as zeros. LevelDB accepts a log that ends mid-record and drops the unacknowledged record. If zeros
-follow the record, or lie inside it because pages were written out of order, its paranoid checks report corruption.
-`cut` removes only that unwritten tail and its record. Altered bytes, and holes that another record follows, remain
-corruption.
+A power loss can leave unwritten space, which reads as zeros. LevelDB accepts a log that ends mid-record and drops the
+unacknowledged record. If zeros follow the record, or lie inside it because pages were written out of order, its
+paranoid checks report corruption. `cut` removes only that unwritten tail and its record. Altered bytes, and holes that
+another record follows, remain corruption.
+
+The opposite mistake is possible too: if a flipped bit makes a length point past the end of the file, LevelDB takes the
+record for unfinished, and silently drops it and all later ones. `damaged_length` finds that before the store opens.
 
 Source of the format: github.com/google/leveldb, doc/log_format.md; util/crc32c.h masks the checksum.
 """
@@ -54,6 +57,28 @@ def cut(folder: Path) -> int:
     Raises OSError.
     """
     return sum(_cut(path) for path in sorted(folder.glob("*.log")))
+
+
+def damaged_length(folder: Path) -> Path | None:
+    """Return a log or manifest that seems to end in an unfinished record, although that record is whole.
+
+    Raises OSError.
+    """
+    return next(filter(_has_damaged_length, (*folder.glob("MANIFEST-*"), *folder.glob("*.log"))), None)
+
+
+def _has_damaged_length(path: Path) -> bool:
+    # LevelDB itself reports a wrong length in any block but the last.
+    with path.open("rb") as file:
+        file.seek(path.stat().st_size // BLOCK_BYTES * BLOCK_BYTES)
+        block = file.read(BLOCK_BYTES)
+    offset = 0
+    while (fragment := _parse_fragment(block, offset, 0)) is not None:
+        offset = fragment.end
+    if offset + _HEAD.size > len(block):
+        return False
+    checksum, length, _ = _HEAD.unpack_from(block, offset)
+    return length > 0 and checksum in map(_masked, _running_crcs(block[offset + _HEAD.size - 1 :]))
 
 
 def _cut(path: Path) -> int:
@@ -160,10 +185,19 @@ def _has_hole(fragment: _Fragment) -> bool:
 
 def _checksum(content: bytes) -> int:
     """Return the CRC-32C checksum in the masked form that LevelDB stores."""
+    *_, crc = _running_crcs(content)
+    return _masked(crc)
+
+
+def _running_crcs(content: bytes) -> Iterator[int]:
+    """Yield the CRC-32C checksum of each prefix."""
     crc = 0xFFFFFFFF
     for byte in content:
         crc = _TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)
-    crc ^= 0xFFFFFFFF
+        yield crc ^ 0xFFFFFFFF
+
+
+def _masked(crc: int) -> int:
     return ((crc >> 15 | crc << 17) + _MASK_DELTA) & 0xFFFFFFFF
 
 
