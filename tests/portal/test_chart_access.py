@@ -101,10 +101,13 @@ async def test_a_clinician_requests_restricted_documents_until_the_patient_revok
     dialog = patient.page.get_by_role("dialog")
     async with endpoint_with(cluster, CLINIC, lee):
         await open_chart(visitor, cluster)
-        for name in ("allergies.current", "immunizations.current"):  # An author can label these too.
-            await section(page, name).get_by_text("are withheld").wait_for()
-        await section(page, "documents").get_by_text("are withheld").wait_for()
-        await section(page, "problems.current").get_by_text("are withheld").wait_for()  # There are none.
+        await section(page, "immunizations.current").get_by_text("No entries are shown.").wait_for()
+        await section(page, "documents").get_by_text("No entries are shown.").wait_for()
+        await (
+            section(page, "problems.current").get_by_text("No entries are shown.").wait_for()
+        )  # There are none.
+        await page.locator(".chart-limits").get_by_text("are withheld").wait_for()
+        assert await page.get_by_text("are withheld").count() == 1
         assert set(await requests(cluster, lee)) == {True}
 
         await page.get_by_role("button", name="Request restricted and sensitive records").click()
@@ -389,7 +392,7 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
             await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
             await asyncio.sleep(RETRY_PAUSE_S)
             await retry.or_(loaded).first.wait_for()
-        await section(page, "immunizations.current").get_by_text("sensitive entries are withheld").wait_for()
+        await page.locator(".chart-limits").get_by_text("sensitive categories are withheld").wait_for()
 
 
 async def test_a_chart_says_that_a_lost_record_is_missing(two_nodes, visitor, monkeypatch) -> None:

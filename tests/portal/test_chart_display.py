@@ -9,7 +9,6 @@ from base64 import b64encode
 import pytest
 from playwright.async_api import expect
 
-from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from scripts.tooling.distribution import portal_build
 from tests.portal.mounted import Record
 
@@ -344,8 +343,9 @@ async def test_the_summary_shows_flags_implants_relatives_and_appointments(chart
     )
     await expect(chart.section("allergies.current")).to_contain_text("None recorded.")
     await expect(chart.section("medications.current").locator(".availability")).to_have_text(
-        f"No entries are shown. {INCOMPLETE_NOTICE}"
+        "No entries are shown."
     )
+    await expect(chart.page.get_by_text("patients can keep entries out of their chart")).to_have_count(1)
 
 
 async def test_a_long_conclusion_and_a_bill_are_shown_completely(chart):
@@ -421,7 +421,8 @@ async def test_hidden_sensitive_records_are_not_reported_as_absent(chart):
     await chart.show([Record(order("Lithium", "400 mg"), categories=("psychiatry",))], "patient")
     await expect(chart.section("medications.current")).to_contain_text("Sensitive: mental health")
     await chart.page.get_by_label("Show sensitive entries too").uncheck()
-    await expect(chart.section("medications.current")).to_contain_text("Sensitive entries are hidden")
+    await expect(chart.page.locator(".chart-limits")).to_contain_text("Sensitive entries are hidden")
+    await expect(chart.page.get_by_text("Sensitive entries are hidden")).to_have_count(1)
     await expect(chart.page.locator("main")).not_to_contain_text(re.compile("Lithium|None recorded"))
 
 
@@ -500,7 +501,9 @@ async def test_the_banner_says_if_allergies_may_be_missing(chart) -> None:
     await chart.show([])
     await chart.page.evaluate("(fields) => change(fields)", general)
     await expect(banner).to_contain_text("None in the general records.")
-    await expect(chart.section("allergies.current")).to_contain_text("are withheld")
+    await expect(chart.section("allergies.current")).to_contain_text("No entries are shown.")
+    await expect(chart.page.locator(".chart-limits")).to_contain_text("are withheld")
+    await expect(chart.page.get_by_text("are withheld")).to_have_count(1)
 
     absence = {
         "coding": [{"system": "http://snomed.info/sct", "code": "716186003"}],

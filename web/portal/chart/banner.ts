@@ -3,6 +3,7 @@
 import { html, nothing, type TemplateResult } from "lit";
 import type { Banner } from "../../clinical/index.ts";
 import { t } from "../parts/language.js";
+import type { ChartSource } from "../records/source.ts";
 import type { ChartContext, PortalItem } from "./context.ts";
 import { badges, type Markup } from "./lines.ts";
 import { availabilityNote } from "./lists.ts";
@@ -42,6 +43,7 @@ function allergyNote(context: ChartContext, hasChips: boolean): string {
   if (hasChips && state === "partial") return current.length ? "" : t("chart.generalOnly");
   if (hasChips) return t("chart.incomplete");
   if (state === "partial" && !past.length) return t("chart.noneGeneral");
+  if (!context.isStatic && context.hidesSensitive && state === "complete" && !past.length) return t("chart.noneGeneral");
   return availabilityNote(context, "allergies", !past.length) || t("chart.noCurrent", { count: past.length });
 }
 
@@ -86,6 +88,19 @@ export function alertBar(context: ChartContext): TemplateResult {
       ${criticalResults(context)}
       ${devices.length ? group(t("chart.devices"), devices.map((item) => chip(context, item, "info"))) : nothing}</dl>
     ${context.audience === "clinician" ? otherIdentity(banner) : nothing}</div>`;
+}
+
+/** Returns the key of the sentence that tells a clinician how far the consent reaches. <cs-chart-status> tells other readers. */
+function scopeKey({ access, reader, scope }: ChartSource): string {
+  if (reader !== "clinician" || access !== "open" || !scope) return "";
+  if (scope.general === "all" && scope.sensitive === "all") return "request.scope.elsewhere";
+  return scope.general === "all" && scope.sensitive === "none" ? "request.scope.general" : "request.scope.some";
+}
+
+/** States once the limits that apply to all of a chart's lists. */
+export function limitsBar({ source, hidesSensitive }: ChartContext): TemplateResult {
+  const keys = [scopeKey(source), hidesSensitive ? "chart.sensitive.hiddenEverywhere" : "", "chart.mayBeIncomplete"];
+  return html`<p class="chart-limits">${keys.filter(Boolean).map((key) => t(key)).join(" ")}</p>`;
 }
 
 /** Returns the identity that a chart records. What the page already knows fills its gaps. */

@@ -21,15 +21,15 @@ const entryLines = (context: ChartContext, entries: PortalEntry[]): TemplateResu
 export const itemLines = (context: ChartContext, items: PortalItem[]): Markup =>
   (items.length ? html`<ul class="lines">${repeat(items, (item) => item.key, (item) => itemLine(context, item))}</ul>` : nothing);
 
-/** Says why a list is empty, or why it may be incomplete. */
+/** Says why a list is empty or incomplete. A saved page repeats the banner's limits, because its lists may be read alone. */
 export function availability(context: ChartContext, kind: Category, isEmpty: boolean): Markup {
   const { source, hidesSensitive, isStatic } = context;
-  if (!isStatic && !hidesSensitive) return html`<cs-availability .source=${source} kind=${kind} .empty=${isEmpty}></cs-availability>`;
+  if (!isStatic) return html`<cs-availability brief .source=${source} kind=${kind} .empty=${isEmpty} .filtered=${hidesSensitive}></cs-availability>`;
   const text = availabilityNote(context, kind, isEmpty);
   return text ? html`<p class="availability">${text}</p>` : nothing;
 }
 
-/** Returns the same message as text. */
+/** Returns the full message as text. */
 export function availabilityNote({ source, hidesSensitive }: ChartContext, kind: Category, isEmpty: boolean): string {
   const isFiltered = hidesSensitive && source.availability(kind) === "complete";
   return isFiltered ? `${t("chart.sensitive.hidden")} ${standingNotice(kind)}`.trim() : availabilityText(source, kind, isEmpty);

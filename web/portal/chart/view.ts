@@ -6,7 +6,7 @@ import { language, t } from "../parts/language.js";
 import "../records/chart-status.ts";
 import { SourceElement } from "../records/source-element.ts";
 import type { ChartSource } from "../records/source.ts";
-import { alertBar, identityBar, identityOf, type Identity } from "./banner.ts";
+import { alertBar, identityBar, identityOf, limitsBar, type Identity } from "./banner.ts";
 import { contextOf, isSensitive, type ChartContext, type PortalItem, type PortalRecord } from "./context.ts";
 import { label, searchResults, section, summary, timeline, type Tab } from "./sections.ts";
 import { loadNames } from "./source-names.ts";
@@ -100,7 +100,7 @@ export class ChartView extends SourceElement {
     const isSelected = this.hasTabs && !this.query.trim();
     return html`<div class="chart ${context.audience}">
       ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, actions, warning)}
-      ${isPatient && this.tab !== "summary" ? nothing : alertBar(context)}
+      ${isPatient && this.tab !== "summary" ? nothing : alertBar(context)}${limitsBar(context)}
       <cs-chart-status .source=${this.source}></cs-chart-status>${notice}
       <div class="chart-body ${side ? "has-panels" : ""}">${side ? html`<div class="side-panels">${side}</div>` : nothing}<div class="chart-records">
       <div class="toolbar">${this.hasTabs ? this.#tabs(context) : nothing}

@@ -14,8 +14,8 @@ const DECLINABLE: ReadonlySet<Category> = new Set(["medications", "immunizations
 export const standingNotice = (kind: Category): string => (DECLINABLE.has(kind) ? t("availability.notice") : "");
 
 /** Returns the sentences for a list, or "" if it needs none. */
-export function availabilityText(source: ChartSource, kind: Category, isEmpty: boolean): string {
-  const [state, notice] = [source.availability(kind), standingNotice(kind)];
+export function availabilityText(source: ChartSource, kind: Category, isEmpty: boolean, notice = standingNotice(kind)): string {
+  const state = source.availability(kind);
   if (state === "loading") return t("availability.loading");
   const emptyText = isEmpty ? t(notice ? "availability.noneShown" : "availability.none") : "";
   const sentences = state === "complete" ? [emptyText]
@@ -23,15 +23,28 @@ export function availabilityText(source: ChartSource, kind: Category, isEmpty: b
   return [...sentences, notice].filter(Boolean).join(" ");
 }
 
+/** Returns only what is particular to one list, for a chart whose banner states the limits that all lists share. */
+function briefText(source: ChartSource, kind: Category, isEmpty: boolean, isFiltered: boolean): string {
+  const state = source.availability(kind);
+  if (state === "loading" || state === "failed") return availabilityText(source, kind, isEmpty, "");
+  if (!isEmpty) return "";
+  if (state === "withheld" || state === "ended") return t(`availability.${state}.empty`);
+  return t(state === "complete" && !isFiltered && !standingNotice(kind) ? "availability.none" : "availability.noneShown");
+}
+
 class AvailabilityElement extends SourceElement {
-  static override properties = { kind: {}, empty: { type: Boolean } };
+  static override properties = { kind: {}, empty: { type: Boolean }, brief: { type: Boolean }, filtered: { type: Boolean } };
 
   declare kind: Category;
   /** Whether the list has no entries. */
   declare empty: boolean;
+  /** Whether a banner above the list states the chart's limits. */
+  declare brief: boolean;
+  /** Whether the reader has hidden sensitive records. Only a brief text considers this. */
+  declare filtered: boolean;
 
   override render() {
-    const text = availabilityText(this.source, this.kind, this.empty);
+    const text = this.brief ? briefText(this.source, this.kind, this.empty, this.filtered) : availabilityText(this.source, this.kind, this.empty);
     const state = this.source.availability(this.kind);
     const isOnlyNotice = text === standingNotice(this.kind);
     return text ? html`<p class="availability ${state === "loading" ? "busy" : ""} ${isOnlyNotice ? "standing" : ""}" data-state=${state}>${text}</p>` : nothing;

@@ -1,4 +1,4 @@
-// <cs-chart-asking .source> tells a clinician what is withheld, and requests it from the patient in one step.
+// <cs-chart-asking .source> lets a clinician request withheld records from the patient in one step.
 //
 // The request reaches the patient in two ways: as a notice in their portal, and as a link with a QR code. The endpoint
 // stores it as a proposed consent, so colleagues see that it is pending. The chart opens as soon as the patient agrees.
@@ -102,7 +102,6 @@ class ChartAsking extends SourceElement<ClinicianSource> {
     const button = (includesSensitive: boolean, key: string, style: string) =>
       html`<button class=${style} ?disabled=${this.isBusy} @click=${() => this.#ask(includesSensitive)}>${t(key)}</button>`;
     return html`<div class="request">
-        ${this.source.access === "open" ? html`<p>${t(this.#summary())}</p>` : nothing}
         ${needsGeneral ? button(false, "request.general", "") : nothing}
         ${needsSensitive ? button(true, scope.general === "all" ? "request.sensitive" : "request.everything", "second") : nothing}
         <label>${t("request.purpose")}
@@ -111,12 +110,6 @@ class ChartAsking extends SourceElement<ClinicianSource> {
       </div>
       <cs-refusal .error=${this.problem}></cs-refusal>
       ${this.pending ? this.#pending(this.pending) : nothing}`;
-  }
-
-  #summary(): string {
-    const { scope } = this.source;
-    if (scope?.general === "all" && scope.sensitive === "all") return "request.scope.elsewhere";
-    return scope?.general === "all" && scope.sensitive === "none" ? "request.scope.general" : "request.scope.some";
   }
 
   #pending({ link, untilMs, includesSensitive }: PendingRequest) {

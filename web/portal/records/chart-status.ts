@@ -38,7 +38,7 @@ class ChartStatus extends SourceElement {
     const { access, ended, reader, scope } = this.source;
     if (access !== "open") return html`<p class="chart-notice strong">${t(`source.${access}.${reader}`)}</p>`;
     if (ended === "sensitive") return html`<p class="chart-notice strong">${t("source.ended.sensitive")}</p>`;
-    // <cs-chart-asking> tells a clinician, next to the button that requests more.
+    // The chart's banner tells a clinician.
     if (!scope || reader === "clinician" || (scope.general === "all" && scope.sensitive === "all")) return nothing;
     if (reader === "link" || reader === "relative") return html`<p class="chart-notice">${t(`source.withheld.${reader}`)}</p>`;
     return html`<details class="chart-notice"><summary>${t("source.withheld.representative")}</summary><p>${t("source.withheld.representative.how")}</p></details>`;

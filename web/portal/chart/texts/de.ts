@@ -89,6 +89,8 @@ export default {
   "chart.file.absent": "Die Datei {name} ist nicht enthalten.",
   "chart.unconfirmed": "Nicht bestätigt",
   "chart.unconfirmed.why": "Prüfen Sie diese Einträge, bevor Sie sich darauf verlassen.",
+  "chart.mayBeIncomplete": "Listen können unvollständig sein: Neue Einträge erscheinen manchmal erst nach einigen Minuten, und Patienten können Einträge aus ihrer Akte heraushalten.",
+  "chart.sensitive.hiddenEverywhere": "Sensible Einträge sind ausgeblendet.",
   "chart.sensitive.hidden": "Sensible Einträge sind ausgeblendet. Diese Liste kann daher unvollständig sein.",
   "chart.trend.unit": "Die Werte sind in {unit} angegeben.",
   "chart.savedZone": "Die Zeiten sind in {zone} angegeben.",

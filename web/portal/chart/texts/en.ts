@@ -89,6 +89,8 @@ export default {
   "chart.file.absent": "The file {name} is not included.",
   "chart.unconfirmed": "Not confirmed",
   "chart.unconfirmed.why": "Check these entries before you rely on them.",
+  "chart.mayBeIncomplete": "Lists may be incomplete: new entries can take some minutes to appear, and patients can keep entries out of their chart.",
+  "chart.sensitive.hiddenEverywhere": "Sensitive entries are hidden.",
   "chart.sensitive.hidden": "Sensitive entries are hidden, so this list may be incomplete.",
   "chart.trend.unit": "Values are in {unit}.",
   "chart.savedZone": "Times are in {zone}.",
