@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from consilium.formats import strict
-from consilium.formats.terminology import RXNORM, SNOMED, Matcher, Tables
+from consilium.formats.terminology import RXNORM, SNOMED, Concept, Matcher, Tables
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.classification.table import network_table
@@ -29,6 +29,13 @@ def is_sensitive(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
     # A study's terms are in lower case, and the classifier knows some abbreviations only in capitals.
     return any(network_table().has_sensitive_codes_under(*code) for code in codes) or any(
         sensitive_words(name) or sensitive_words(name.upper()) for name in names
+    )
+
+
+def is_sensitive_concept(concept: Concept) -> bool:
+    """Return whether the records of a test, procedure or medicine are sensitive because of its codes or names."""
+    return any(network_table().has_sensitive_codes_under(*code) for code in concept.codes) or any(
+        map(sensitive_words, concept.names)
     )
 
 

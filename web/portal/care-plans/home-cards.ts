@@ -39,8 +39,11 @@ class PlanCards extends Part {
         ${day && record ? t("plans.lastDone", { day: recordedDay(day), institution: this.#name(record.source) }) : nothing}</p></li>`;
   }
 
-  #card(plan: SourceRecord, isComplete: boolean): unknown {
+  #card(plan: SourceRecord, hasLinkedAccount: boolean): unknown {
     const { resource } = plan;
+    // A plan with a sensitive activity is sensitive itself, so the ordinary records decide about any other plan.
+    const state = this.source.availability("results");
+    const isComplete = !hasLinkedAccount && (state === "complete" || (state === "partial" && plan.categories.length === 0));
     const today = isoDay(new Date());
     const activities = activitiesOf(plan, this.source.records, today, isComplete);
     const isOpen = ({ current }: Activity<SourceRecord>) => OPEN_STATUSES.includes(current.status);
@@ -61,8 +64,8 @@ class PlanCards extends Part {
     const { records, loading } = this.source;
     if (loading) return nothing; // A result that is still being decrypted must not look overdue.
     if (records.some(({ resource, confirmed }) => confirmed && (resource.deceasedBoolean || resource.deceasedDateTime))) return nothing;
-    const isComplete = this.source.availability("results") === "complete" && !records.some(isAccountLink);
-    return records.filter(({ resource, confirmed }) => confirmed && isTracked(resource) && resource.status === "active").map((plan) => this.#card(plan, isComplete));
+    const hasLinkedAccount = records.some(isAccountLink);
+    return records.filter(({ resource, confirmed }) => confirmed && isTracked(resource) && resource.status === "active").map((plan) => this.#card(plan, hasLinkedAccount));
   }
 }
 customElements.define("cs-plan-cards", PlanCards);

@@ -7,7 +7,7 @@ browser has the same rules in `web/clinical/care-plans.ts`, and both reproduce `
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import date
 from itertools import pairwise
 from typing import Any, Final, Literal, NamedTuple
@@ -120,15 +120,18 @@ class Progress:
     """Evaluates plans on one day. All methods are CPU-heavy.
 
     Args:
-        is_complete: Whether `records` has every record of these types. If not, a due activity without a record is
-            unknown. The caller derives it from the reader's permissions, and never from the records that exist.
+        is_complete: Whether `records` has every ordinary record of these types. If not, a due activity without a record
+            is unknown. The caller derives it from the reader's permissions, and never from the records that exist.
+        is_hidden: Whether the records about a concept may be hidden from the reader because it is sensitive. An
+            activity that names such a concept is unknown too.
     """
 
     def __init__(
-        self, records: Sequence[ChartRecord], tables: Tables, today: date, *, is_complete: bool
+        self, records: Sequence[ChartRecord], tables: Tables, today: date, *, is_complete: bool, is_hidden: Callable[[Concept], bool] = lambda _concept: False,
     ) -> None:
         self._today = today
         self._is_complete = is_complete
+        self._is_hidden = is_hidden
         references = References(record.resource for record in records)
         events = [
             _Event(day, record, _concept_of(record.resource, references, tables))
@@ -186,6 +189,7 @@ class Progress:
             for extension in values.parts(detail.get("extension"))
             if extension.get("url") == COMPLETED_DATE
         }
+        is_known = self._is_complete and not self._is_hidden(_topics_of(detail))
         for due, window_start, window_end in zip(days, window_starts, window_starts[1:], strict=False):
             event = next(
                 (event for event in events if window_start <= event.day.toordinal() < window_end), None
@@ -197,12 +201,12 @@ class Progress:
                     due, "completed" if event.record in proofs else "reported", event.record, event.day
                 )
             else:
-                yield Occurrence(due, self._open_status(due, window_end))
+                yield Occurrence(due, self._open_status(due, window_end, is_known=is_known))
 
-    def _open_status(self, due: date, window_end: int) -> Status:
+    def _open_status(self, due: date, window_end: int, *, is_known: bool) -> Status:
         if self._today < due:
             return "upcoming"
-        if not self._is_complete:
+        if not is_known:
             return "unknown"
         if self._today.toordinal() >= window_end:
             return "missed"
@@ -221,6 +225,12 @@ class Progress:
 
 def _first(element: object) -> Resource:
     return next(iter(values.parts(element)), {})
+
+
+def _topics_of(detail: Resource) -> Concept:
+    """Return what an activity is and why it is planned. A result inherits the categories of its order's reason."""
+    concept = Concept.of(*map(detail.get, ("code", "productCodeableConcept", "reasonCode")))
+    return Concept(concept.codes, (*concept.names, values.text(detail.get("description"))))
 
 
 def _period(plan: Resource) -> tuple[date | None, date | None]:

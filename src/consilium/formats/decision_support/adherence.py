@@ -13,7 +13,7 @@ are not applied here.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from typing import Final, Literal, NamedTuple
@@ -85,10 +85,11 @@ class _Fill(NamedTuple):
     problem: str
 
 
-def measure(chart: Chart, last_day: date, unknown_reason: str = "") -> list[Adherence]:
+def measure(chart: Chart, last_day: date, unknown_reason: str = "", *, unknown_reason_for: Callable[[Concept], str] = lambda _concept: "") -> list[Adherence]:
     """Return the adherence to each medication that was dispensed in the 365 days that end on `last_day`. This blocks.
 
-    Pass `unknown_reason` if the reader may not see every dispense. All results are then unknown.
+    Pass `unknown_reason` if the reader may not see every ordinary dispense. All results are then unknown.
+    `unknown_reason_for` gives the reason for a single medicine whose dispenses may be hidden because it is sensitive.
     """
     fills = list(_fills(chart, last_day))
     fills_by_medication: defaultdict[str, dict[_Fill, set[str]]] = defaultdict(dict)
@@ -105,7 +106,8 @@ def measure(chart: Chart, last_day: date, unknown_reason: str = "") -> list[Adhe
                 "The measure excludes patients who use insulin, which may have replaced these medications."
             )
             result = Adherence(medication, "not-measurable", result.records, reason)
-        reason = unknown_reason
+        concepts = sorted({_concept_of(fill.drug) for fill in ingredients_by_fill}, key=str)
+        reason = unknown_reason or next(filter(None, map(unknown_reason_for, concepts)), "")
         if not reason and result.status == "not-adherent" and unidentified_records - set(result.records):
             reason = "The ingredients of another dispense are not known, and it may fill the gap."
         results.append(Adherence(medication, "unknown", result.records, reason) if reason else result)
@@ -225,6 +227,11 @@ def _medications(drug: IdentifiedDrug) -> list[tuple[str, str]]:
     return [(_class_of(substance), substance.name) for substance in drug.substances] or [
         (drug.name, drug.name)
     ]
+
+
+def _concept_of(drug: IdentifiedDrug) -> Concept:
+    """Return a product's codes and names together with the names of its ingredients."""
+    return Concept(drug.concept.codes, (*drug.concept.names, *sorted(drug.moieties)))
 
 
 def _class_of(substance: Substance) -> str:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Final, NamedTuple
 
+from consilium.appkit.sensitive_terms import is_sensitive_concept
 from consilium.client.operations.consent.death import reported_deaths
 from consilium.formats import dates, strict
 from consilium.formats.care_plans import progress
@@ -36,7 +37,7 @@ class Plan(NamedTuple):
 class PatientPlans:
     """The plans that a reader may see, which are none after the patient's death.
 
-    `limits` says why activities are unknown, and is empty if none can be.
+    `limits` says which records may be missing, and is empty if the reader may see all of them.
     """
 
     chart: ReadableChart
@@ -79,15 +80,14 @@ class PlanCharts:
     async def open(self, requester: FhirRequester, patient: bytes) -> PatientPlans:
         """Evaluate the plans in a patient's accounts. Raises the errors of `ChartSource.read`."""
         chart = await self._source.read(requester, patient)
-        # Any result can be in a sensitive category, so only a reader of all categories can know that none exists.
         limits = list(chart.gaps) or ([] if chart.has_all_sensitive else [GENERAL_ONLY])
         if chart.is_deceased or await self.has_died(patient, chart.linked):
             return PatientPlans(chart, [], limits, has_died=True)
-        plans = await asyncio.to_thread(_evaluate, chart, self.today(), is_complete=not limits)
+        plans = await asyncio.to_thread(_evaluate, chart, self.today())
         return PatientPlans(chart, plans, limits, has_died=False)
 
 
-def _evaluate(chart: ReadableChart, today: date, *, is_complete: bool) -> list[Plan]:
+def _evaluate(chart: ReadableChart, today: date) -> list[Plan]:
     plan_records = [
         record
         for record in chart.chart.of_types("CarePlan")
@@ -97,7 +97,13 @@ def _evaluate(chart: ReadableChart, today: date, *, is_complete: bool) -> list[P
     ]
     if not plan_records:
         return []
-    evaluation = Progress(list(chart.entries), chart.chart.rules.tables, today, is_complete=is_complete)
+    evaluation = Progress(
+        list(chart.entries),
+        chart.chart.rules.tables,
+        today,
+        is_complete=not chart.general_gaps,
+        is_hidden=lambda concept: not chart.has_all_sensitive and is_sensitive_concept(concept),
+    )
 
     def plan_of(record: ChartRecord) -> Plan:
         resource, author = record.resource, chart.entries[record].author

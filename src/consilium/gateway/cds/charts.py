@@ -25,7 +25,7 @@ from consilium.gateway.charts.links import LINK_TYPE, active_links
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
-from consilium.gateway.gate.token_limits import covers_patient, may_read, may_read_all
+from consilium.gateway.gate.token_limits import covers_patient, may_read, may_read_all, may_read_general
 from consilium.ledger.errors import Refused
 
 OPEN_TIMEOUT_S: Final = 15.0
@@ -53,6 +53,13 @@ class ReadableChart:
     linked: Sequence[bytes] = ()
     has_all_sensitive: bool = False
     has_linked_death: bool = False
+    sensitive_gap: str = ""
+    """The one of `gaps` that arises only because the reader's roles exclude sensitive categories."""
+
+    @property
+    def general_gaps(self) -> list[str]:
+        """The gaps through which general records may be missing."""
+        return [gap for gap in self.gaps if gap != self.sensitive_gap]
 
     @property
     def is_deceased(self) -> bool:
@@ -207,6 +214,8 @@ class ChartSource:
             gaps.append(
                 f"The application's scopes exclude some or all of these records: {', '.join(unreadable_types)}."
             )
+        is_general_readable = all(may_read_general(requester, name) for name in unreadable_types)
+        sensitive_gap = gaps[-1] if unreadable_types and is_general_readable else ""
         rules, today = await self.rules(), dates.day_of(requester.session.clock_ms)
         cache_key = (rules, today, excluded_entries)
         cached_chart = open_chart.index.get((_CACHE_KEY, self._resource_types))
@@ -237,7 +246,8 @@ class ChartSource:
             cached_chart[2],
             frozenset(general_records),
             linked_accounts,
-            has_all_sensitive,
+            has_all_sensitive and not unreadable_types,
+            sensitive_gap=sensitive_gap,
         )
 
     async def rules(self) -> Rules:
@@ -302,6 +312,7 @@ def _combined(charts: Sequence[ReadableChart], gaps: Sequence[str]) -> ReadableC
         first_chart.general.union(*(chart.general for chart in linked_charts)),
         linked=sorted({account for chart in charts for account in chart.linked}),
         has_all_sensitive=all(chart.has_all_sensitive for chart in charts),
+        sensitive_gap=first_chart.sensitive_gap,
         has_linked_death=any(chart.is_deceased for chart in linked_charts),
     )
 

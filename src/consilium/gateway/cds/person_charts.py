@@ -53,4 +53,6 @@ async def person_chart_of(
         for resource_type in set(types) - {"Patient"}
         for category in classes.CLASSES
     )
-    return PersonChart(chart.chart, frozenset(accounts), tuple(chart.gaps), has_all_sensitive, has_died)
+    return PersonChart(
+        chart.chart, frozenset(accounts), tuple(chart.general_gaps), has_all_sensitive, has_died
+    )

@@ -13,7 +13,7 @@ from typing import Any, Final
 from consilium.appkit.policy.access import Access, Assignment
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.policy.roles import ANY
-from consilium.contracts.kernel.classes import CLASSES
+from consilium.contracts.kernel.classes import CLASSES, GENERAL
 from consilium.gateway.core.requester import FhirRequester, Scopes
 
 _ACTIONS: Final = {
@@ -57,6 +57,10 @@ class RoleScopes:
     def restricts(self, resource_type: str) -> bool:
         """Return whether the token or the roles hide some resources of a type."""
         return self.token.restricts(resource_type) or not self._may_read(resource_type, CLASSES)
+
+    def restricts_general(self, resource_type: str) -> bool:
+        """Return whether the token or the roles hide some general resources of a type."""
+        return self.token.restricts(resource_type) or not self._may_read(resource_type, [GENERAL])
 
     def covers(self, entry: Any) -> bool:
         """Return whether the token and the roles allow a chart's entry."""

@@ -23,6 +23,14 @@ def may_read_all(requester: FhirRequester, resource_type: str) -> bool:
     return may_read(requester, resource_type) and not requester.scopes.restricts(resource_type)
 
 
+def may_read_general(requester: FhirRequester, resource_type: str) -> bool:
+    """Return whether the scopes and roles allow reading all resources of a type that are in the general category."""
+    scopes = requester.scopes
+    if not isinstance(scopes, RoleScopes):
+        return may_read_all(requester, resource_type)
+    return may_read(requester, resource_type) and not scopes.restricts_general(resource_type)
+
+
 def require_unrestricted(requester: FhirRequester, interaction: str, resource_type: str) -> None:
     """Check for a scope that has no granular restriction. Raises Refused `gateway.out_of_scope`."""
     require_scope(requester, interaction, resource_type)

@@ -5,6 +5,7 @@ from datetime import date, timedelta
 import pytest
 from hypothesis import given, strategies as st
 
+from consilium.appkit import PersonChart
 from consilium.formats.decision_support import ChartRecord, adherence
 from tests.unit.formats.decision_support.examples import chart, concept
 
@@ -135,3 +136,14 @@ def test_limited_permissions_give_no_number_and_no_card():
     (result,) = results(*fills, unknown_reason="No consent.").values()
     assert (result.status, result.reason, result.covered_days) == ("unknown", "No consent.", None)
     assert adherence.cards([result]) == []
+
+
+@pytest.mark.parametrize(
+    "name", ["Sertraline 50 mg", "Zoloft 50 mg", "Dolutegravir 50 mg", "Methadone 10 mg"]
+)
+def test_the_ordinary_consent_measures_all_but_sensitive_medicines(name):
+    fills = [fill(day, name=drug) for day in ("01-01", "04-01") for drug in ("Amlodipine 5 mg", name)]
+    for has_all_sensitive, sensitive_days in ((False, None), (True, 180)):
+        person = PersonChart(chart(fills), has_all_sensitive=has_all_sensitive)
+        measured = adherence.measure(person.chart, YEAR_END, unknown_reason_for=person.unknown_reason_for)
+        assert [result.covered_days for result in measured] == [180, sensitive_days]

@@ -8,7 +8,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from consilium.database import care_plans
 from consilium.gateway.care_plans import apply_routes, progress_routes
-from consilium.gateway.care_plans.charts import PlanCharts
+from consilium.gateway.care_plans.charts import GENERAL_ONLY, PlanCharts
 from consilium.gateway.care_plans.library import Library
 from consilium.gateway.cds.charts import ChartSource, ReadableChart
 from consilium.gateway.cds.routes import PAGE_PATIENTS
@@ -16,6 +16,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.responses import decode
 from consilium.ledger.errors import Refused
 from tests.unit.formats.care_plans.examples import schedule_of
+from tests.unit.formats.decision_support.examples import concept
 from tests.unit.gateway.care_plans.clinic import ADA, clinic as clinic
 
 
@@ -92,3 +93,28 @@ async def test_the_worklist_has_whole_pages_that_do_not_count_hidden_patients(cl
     for query in ("offset=1", "page=-1"):
         with pytest.raises(Refused, match="bad_request"):
             await get("worklist", query)
+
+
+@pytest.mark.parametrize(
+    ("detail", "status"),
+    [
+        ({"code": concept("loinc|9318-7|Urine albumin/creatinine ratio")}, "overdue"),
+        ({"kind": "MedicationRequest", "productCodeableConcept": concept("Amlodipine 5 mg")}, "overdue"),
+        ({"kind": "Appointment", "code": None, "description": "Review visit"}, "overdue"),
+        ({"code": concept("loinc|20447-9")}, "unknown"),
+        ({"kind": "MedicationRequest", "productCodeableConcept": concept("Sertraline 50 mg")}, "unknown"),
+        ({"kind": "Appointment", "code": None, "description": "Psychotherapy"}, "unknown"),
+        ({"reasonCode": [concept("HIV infection")]}, "unknown"),
+    ],
+)
+async def test_the_ordinary_consent_decides_about_all_but_sensitive_activities(clinic, get, detail, status):
+    async def current_status():
+        report = await get("Patient", id="ada")
+        assert report["limits"] == (clinic.gaps or [GENERAL_ONLY])
+        return report["plans"][0]["activities"][0]["current"]["status"]
+
+    clinic.plan["activity"][0]["detail"] |= detail
+    clinic.go_to(20)
+    assert await current_status() == status
+    clinic.gaps = ["No consent."]
+    assert await current_status() == "unknown"

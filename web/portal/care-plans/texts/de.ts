@@ -21,7 +21,7 @@ export default {
   "plans.met": "Das Ziel ist erreicht.",
   "plans.notMet": "Das Ziel ist nicht erreicht.",
   "plans.unconfirmed": "Unbestätigt",
-  "plans.unknown": "Eine Maßnahme ist unbekannt, wenn Sie nicht alle Einträge lesen können, die sie belegen könnten, auch die sensiblen. Fragen Sie die Person, ob sie erfolgt ist.",
+  "plans.unknown": "Einträge, die Sie nicht lesen dürfen, zählen nicht. Eine Maßnahme ist unbekannt, wenn ihre Einträge dazu gehören würden. Fragen Sie die Person, ob sie erfolgt ist.",
   "plans.limits": "Was nicht in der Akte steht, zählt nicht. Dies ist kein zertifiziertes Medizinprodukt.",
   "plans.unchecked": "Einige Akten ließen sich nicht öffnen und fehlen hier ({count}).",
   "plans.worklist.empty": "Die geprüften Akten enthalten keinen aktiven Plan Ihrer Einrichtung.",

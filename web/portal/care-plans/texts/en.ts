@@ -21,7 +21,7 @@ export default {
   "plans.met": "The goal is met.",
   "plans.notMet": "The goal is not met.",
   "plans.unconfirmed": "Unconfirmed",
-  "plans.unknown": "An activity is unknown if you cannot read all records that could complete it, including sensitive ones. Ask the patient whether it was done.",
+  "plans.unknown": "Records that you may not read do not count. An activity is unknown if its records would be among them. Ask the patient whether it was done.",
   "plans.limits": "Care that is not in the chart does not count. This is not a certified medical device.",
   "plans.unchecked": "Some charts could not be opened, and are missing here ({count}).",
   "plans.worklist.empty": "The checked charts have no active plan from your institution.",

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from datetime import date
+from typing import Final
 
 import msgspec
 
 from consilium.appkit import Context, JobContext, PersonChart, Request, Response, RouteError
 from consilium.applications.prescription.errors import NO_CHART
 from consilium.formats import adherence, decision_support
+
+SENSITIVE_NOTICE: Final = "Any dispenses in sensitive categories that you may not read were not counted."
 
 
 class AdherenceQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -57,7 +60,8 @@ async def read(context: Context, request: Request) -> Response:
         )
         for result in await _measure(person)
     ]
-    report = AdherenceReport(person.chart.today, person.unknown_reason, medications, adherence.NOTICE)
+    notice = adherence.NOTICE if person.has_all_sensitive else f"{adherence.NOTICE} {SENSITIVE_NOTICE}"
+    report = AdherenceReport(person.chart.today, person.general_unknown_reason, medications, notice)
     return Response(report, patients=[patient])
 
 
@@ -67,4 +71,4 @@ async def cards(_context: JobContext, person: PersonChart) -> list[decision_supp
 
 
 async def _measure(person: PersonChart) -> list[adherence.Adherence]:
-    return await asyncio.to_thread(adherence.measure, person.chart, person.chart.today, person.unknown_reason)
+    return await asyncio.to_thread(adherence.measure, person.chart, person.chart.today, unknown_reason_for=person.unknown_reason_for)

@@ -25,9 +25,8 @@ _VALUE_ELEMENTS: Final = ("valueQuantity", "valueSampledData")
 def outcome_of(goal: Goal, person: PersonChart, month_end: date) -> Outcome:
     """Return whether a goal was met in the month that ends on `month_end`. This call blocks.
 
-    The records that the clinic may read can prove that it was met, so a patient need not share sensitive categories
-    for a reward. Only a clinic that may read everything can know that it was not met. A record that the patient
-    has supplied never earns a reward.
+    Both goals concern ordinary care, so a patient need not share sensitive categories for an answer. A record that
+    the patient has supplied never earns a reward.
     """
     if goal == "adherence":
         results = adherence.measure(person.chart, month_end)
@@ -40,7 +39,7 @@ def outcome_of(goal: Goal, person: PersonChart, month_end: date) -> Outcome:
         is_uncertain = False
     if is_met:
         return "met"
-    return "unknown" if is_uncertain or person.unknown_reason else "not-met"
+    return "unknown" if is_uncertain or person.general_unknown_reason else "not-met"
 
 
 def _reading_days(bundle: Resource) -> Iterator[date]:

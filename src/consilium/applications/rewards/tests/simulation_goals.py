@@ -21,7 +21,7 @@ from consilium.testkit.simulation.declarations import (
     require,
 )
 from consilium.testkit.simulation.markers import new_marker
-from consilium.testkit.simulation.model import CATEGORIES, GENERAL, Fact, Item, all_of
+from consilium.testkit.simulation.model import GENERAL, Fact, Item
 from consilium.testkit.simulation.workplaces import WITHHELD, SetUp, employ, employee, today
 
 FREQUENCY = 0.1
@@ -148,19 +148,16 @@ class Measure(Action, frozen=True):
         reply = await world.http(PRESCRIBER).get(
             f"/apps/prescription/adherence?patient={world.identity(self.patient).hex()}"
         )
-        any_items = [
-            Item("", self.patient, "another hospital", "MedicationDispense", category)
-            for category in CATEGORIES
-        ]
-        sees_everything = all_of(*(world.model.allows(PRESCRIBER, item) for item in any_items))
-        if reply.status in WITHHELD and not sees_everything:
+        any_dispense = Item("", self.patient, "another hospital", "MedicationDispense")
+        has_consent = world.model.allows(PRESCRIBER, any_dispense)
+        if reply.status in WITHHELD and not has_consent:
             return
         report, fills = reply.accepted().json, fills_of(world, self.patient)
         statins = next((entry for entry in report["medications"] if entry["medication"] == "statins"), None)
-        if sees_everything is False and (
+        if has_consent is False and (
             not report["unknown_reason"] or (statins and statins["status"] != "unknown")
         ):
-            raise Violation(ONLY_ALLOWED, f"{PRESCRIBER} got {self.patient}'s adherence without full access")
+            raise Violation(ONLY_ALLOWED, f"{PRESCRIBER} got {self.patient}'s adherence without a consent")
         if not is_simple(world, self.patient):
             return
         readable_count = sum(world.model.allows(PRESCRIBER, fill) is not False for fill in fills)
@@ -169,9 +166,9 @@ class Measure(Action, frozen=True):
         expected = covered_days(
             [world.state(Programme).fill_days[fill.marker] for fill in fills], today(world)
         )
-        if sees_everything and report["unknown_reason"]:
+        if has_consent and report["unknown_reason"]:
             raise Violation(
-                NOTHING_LOST, f"{self.patient}'s adherence is unknown despite full access: {report}"
+                NOTHING_LOST, f"{self.patient}'s adherence is unknown despite a consent: {report}"
             )
         if (
             statins

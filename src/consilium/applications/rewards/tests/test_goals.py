@@ -211,10 +211,10 @@ def test_programme_names_that_mention_a_health_topic_are_recognised():
     assert list(filter(names_health_topic, revealing_names + neutral_names)) == revealing_names
 
 
-def test_low_adherence_is_unknown_unless_the_clinic_may_read_everything():
+def test_low_adherence_is_unknown_unless_the_clinic_may_read_the_general_records():
     month_end = date(2026, 5, 31)
-    for limits in ({"has_all_sensitive": False}, {"gaps": ("No consent.",)}):
-        for supply_days, outcome in ((90, "met"), (30, "unknown"), (None, "unknown")):
+    for limits, low in (({"has_all_sensitive": False}, "not-met"), ({"gaps": ("No consent.",)}, "unknown")):
+        for supply_days, outcome in ((90, "met"), (30, low), (None, "unknown")):
             person = PersonChart(chart(statin_fills(month_end, supply_days)), **limits)
             assert goal_rules.outcome_of("adherence", person, month_end) == outcome
 

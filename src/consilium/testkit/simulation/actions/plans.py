@@ -19,7 +19,7 @@ from consilium.testkit.simulation.declarations import (
     require,
 )
 from consilium.testkit.simulation.markers import new_marker
-from consilium.testkit.simulation.model import CATEGORIES, FULL_ROLES, GENERAL, Answer, Item, all_of
+from consilium.testkit.simulation.model import FULL_ROLES, GENERAL, Answer, Item
 from consilium.testkit.simulation.world import World, describe
 
 ROOT: Final = "/cds-services/care-plans"
@@ -48,10 +48,9 @@ class Results(dict[str, date]):
     """The day of each result, by its marker."""
 
 
-def _sees_everything(world: World, reader: str, patient: str) -> Answer:
-    """Return whether the reader may see every result, from any hospital."""
-    items = [Item("", patient, "another hospital", "Observation", category) for category in CATEGORIES]
-    return all_of(*(world.model.allows(reader, item) for item in items))
+def _sees_ordinary_results(world: World, reader: str, patient: str) -> Answer:
+    """Return whether the reader may see the general results of any hospital, which decide about an HbA1c test."""
+    return world.model.allows(reader, Item("", patient, "another hospital", "Observation"))
 
 
 def _check_progress(world: World, reader: str, patient: str, plan: dict[str, Any]) -> None:
@@ -67,14 +66,14 @@ def _check_progress(world: World, reader: str, patient: str, plan: dict[str, Any
             raise Violation(ONLY_ALLOWED, f"a hidden result completed {patient}'s activity for {reader}")
     elif not world.network.faults and (owed := [result for result in results if model.owes(reader, result)]):
         raise Violation(NOTHING_LOST, f"the activity is {status} for {reader}, despite {describe(owed[0])}")
-    elif status != "unknown" and _sees_everything(world, reader, patient) is False:
+    elif status != "unknown" and _sees_ordinary_results(world, reader, patient) is False:
         raise Violation(ONLY_ALLOWED, f"{patient}'s activity is {status} for {reader}, who cannot know that")
     elif (
         status == "unknown"
         and not (is_linked or world.network.faults)
-        and _sees_everything(world, reader, patient)
+        and _sees_ordinary_results(world, reader, patient)
     ):
-        raise Violation(NOTHING_LOST, f"{patient}'s activity is unknown to {reader}, who may read everything")
+        raise Violation(NOTHING_LOST, f"{patient}'s activity is unknown to {reader}, despite a consent")
 
 
 def _owed_plans(world: World, reader: str) -> list[Item]:
