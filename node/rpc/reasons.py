@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Any, Final
 
 import msgspec
 
+from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import standing_of
 from consilium.client.rpc.values import Hex16
 from consilium.contracts.descriptions import describe_written
 from consilium.contracts.records.records import RECORDS
-from consilium.contracts.writing.writing import WRITTEN
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Context, Method
 
@@ -32,8 +34,7 @@ async def _reason(api: NodeApi, record_id: Hex16) -> dict[str, Any]:
     stored_record = None if raw is None else RECORDS.decode(raw)
     if stored_record is None:
         return {"record": record_id, "author": None}
-    raw, _ = await api.state(WRITTEN.key(stored_record.author, stored_record.bundle))
-    write_basis = None if raw is None else WRITTEN.decode(raw)
+    write_basis = await CertifiedState(api).judge(partial(standing_of, record_id=bytes(record_id)))
     return {
         "record": record_id,
         "author": Hex16(stored_record.author),

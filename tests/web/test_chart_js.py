@@ -39,7 +39,7 @@ def corrected(outdated: int, record: int) -> tuple[str, codec.Wire]:
 
 TOLD: list[tuple[str, codec.Wire]] = [
     *(anchored(10, 50, 0, 3), anchored(11, 50, 1, 3), anchored(12, 50, 2, 3), *completed(50)),
-    *(anchored(13, 51), *completed(51, "none"), corrected(10, 13)),  # not confirmed: replaces nothing
+    *(anchored(13, 51), *completed(51, "none"), corrected(10, 13)),  # inherits the standing of 10
     *(anchored(14, 52), *completed(52), corrected(11, 14)),
     *(anchored(15, 53), *completed(53, "none"), ("writing.hidden", writing.Decided(AUTHOR, one(53)))),
     *(anchored(16, 54), *completed(54, "none"), ("writing.confirmed", writing.Decided(AUTHOR, one(54)))),
@@ -80,9 +80,35 @@ async def test_both_clients_show_the_same_records(client: Callable[..., Any]) ->
         shown = [line for line in lines if line.visible and not (line.written and line.written.is_hidden)]
         expected = {line.record.hex() for line in newest_lines(lines, shown)}
         found = await asyncio.to_thread(client, "records", nodes=[url, url], patient=PATIENT.hex())
-    assert {*found["standing"]} == expected == {one(number).hex() for number in (10, 13, 14, 16)}
-    assert found["standing"] == [one(number).hex() for number in (16, 14, 10, 13)]
+    assert {*found["standing"]} == expected == {one(number).hex() for number in (13, 14, 16)}
+    assert found["standing"] == [one(number).hex() for number in (16, 14, 13)]
     assert len(found["all"]) == 7
+
+
+async def test_both_clients_pass_standing_along_a_chain_and_to_no_other_record(
+    client: Callable[..., Any],
+) -> None:
+    told = [
+        *(anchored(10, 50), *completed(50)),
+        *(anchored(11, 51, 0, 2), anchored(12, 51, 1, 2), *completed(51, "none"), corrected(10, 11)),
+        *(anchored(13, 52), *completed(52, "none"), corrected(11, 13)),
+        *(anchored(14, 53), *completed(53, "none"), corrected(12, 14)),
+        *(
+            anchored(15, 54),
+            *completed(54, "none"),
+            anchored(16, 55),
+            *completed(55, "none"),
+            corrected(15, 16),
+        ),
+        ("writing.hidden", writing.Decided(AUTHOR, one(55))),  # A hidden correction replaces nothing.
+    ]
+    async with served(node(chart_of(told))) as url:
+        async with RpcClient(url) as rpc:
+            lines = await records_of(rpc, PATIENT)
+        found = await asyncio.to_thread(client, "records", nodes=[url, url], patient=PATIENT.hex())
+    ranks = {line.record[0]: writing.confirmation_rank(line.written) for line in newest_lines(lines, lines)}
+    assert ranks == {13: 0, 14: 1, 15: 1, 16: 2}
+    assert found["standing"] == [one(number).hex() for number in (13, 15, 14)]
 
 
 async def test_a_reader_of_some_compartments_gets_no_superseded_records(client: Callable[..., Any]) -> None:
@@ -94,4 +120,4 @@ async def test_a_reader_of_some_compartments_gets_no_superseded_records(client: 
         found = await asyncio.to_thread(
             client, "records", nodes=[url], patient=PATIENT.hex(), compartments={one(9).hex(): "general"}
         )
-    assert found["standing"] == [one(number).hex() for number in (14, 10, 13)]
+    assert found["standing"] == [one(number).hex() for number in (14, 13)]

@@ -26,8 +26,9 @@ export async function chartOf(session, patient = session.identity) {
   for (const [last, first] of chainLinks(told.later, new Map(readable.map((one) => [one.record, one.author])))) {
     told.later.set(last, first);
   }
+  const bases = standings(new Map(lines.map((one) => [one.record, told.written.get(placeOf(one.author, one.bundle)) ?? null])), told.later);
   return lines.map((one) => {
-    const written = told.written.get(placeOf(one.author, one.bundle)) ?? null;
+    const written = bases.get(one.record) ?? null;
     const isErased = told.erased.some((erasure) => covers(erasure, one));
     return { ...one, written, later: told.later.get(one.record) ?? null, isErased, part: partOf(written) };
   }).reverse();
@@ -80,6 +81,20 @@ export function chainLinks(later, authors) {
     }
   }
   return links;
+}
+
+/** Gives each correction that has no reason of its own the standing of the version before it, as `contracts/writing/standing.py` does. */
+export function standings(bases, later) {
+  const corrections = new Set(later.values());
+  const result = new Map(bases);
+  for (const first of [...later.keys()].filter((record) => !corrections.has(record))) {
+    for (let record = first; later.has(record); record = later.get(record)) {
+      const [earlier, own] = [result.get(record), result.get(later.get(record))];
+      if (earlier === undefined || own?.reason !== "none" || (earlier?.reason === "none" && own.outcome !== null)) continue;
+      result.set(later.get(record), earlier && { ...earlier, practitioner: own.practitioner });
+    }
+  }
+  return result;
 }
 
 const placeOf = (author, bundle) => `${author}/${bundle}`;

@@ -269,6 +269,7 @@ export default {
   "corrections.too_many": ["The record has reached its version limit.", "Record it as a new entry."],
   "corrections.too_many_requests": ["Too many correction requests are waiting for this institution's answer.", "Wait until it has answered some of them."],
   "corrections.unknown_record": ["No record has this id, or its bundle is not complete.", "Compare the id with `consilium records list`."],
+  "corrections.unrelated": ["A bundle was announced as corrections, but one of its records replaces no earlier record.", "Write new records in a bundle of their own, or do not announce the bundle."],
   "credential.bad_holder": ["The credential's holder key is not a long-term key of its subject, or did not sign the request.", "Ask the subject to sign with their personal key, and specify that key."],
   "credential.bad_subject": ["Credentials are issued to institutions and practitioners only.", "Check the subject's id."],
   "credential.expired": ["The credential has expired, or its requested expiry time is in the past.", "Ask its issuer for a new credential that expires in the future."],

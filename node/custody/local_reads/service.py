@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol
 
 from nacl.utils import random
 
+from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context, EnvelopeHead, parse
 from consilium.client.crypto.wrapping import author_key_pairs, unwrap_with_key_pairs
@@ -32,7 +33,7 @@ from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
-from consilium.contracts.writing import writing
+from consilium.contracts.writing import standing, writing
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
@@ -148,7 +149,7 @@ class LocalReadService:
                 withheld.append(UnreadableValue(Hex16(record_id), outcome.code, outcome.detail))
             else:
                 data_keys.append(outcome)
-                written = state.get(writing.WRITTEN.key(entry.author, entry.bundle))
+                written = _encoded_standing(state, record_id, entry)
                 values.append(OwnRecordValue(Hex16(record_id), codec.encode(entry), written, envelope))
         return OwnPageValue(boxes.seal_to(request.ephemeral, codec.encode(data_keys)), values, withheld)
 
@@ -322,3 +323,12 @@ class LocalReadService:
         if envelope is None:
             raise Refused("vault.unknown", entry.envelope.hex())
         return envelope
+
+
+def _encoded_standing(state: StateReader, record_id: bytes, record: records.Record) -> bytes | None:
+    """Return a record's encoded basis for writing, which a correction may inherit."""
+    encoded_basis = state.get(writing.WRITTEN.key(record.author, record.bundle))
+    if encoded_basis is None or not standing.lacks_basis(writing.WRITTEN.decode(encoded_basis)):
+        return encoded_basis
+    inherited_basis = standing_of(state, record_id)
+    return None if inherited_basis is None else writing.WRITTEN.encode(inherited_basis)

@@ -36,6 +36,7 @@ FIRST_QUERY_S: Final = 15.0
 ACCESS_REQUEST: Final = "access.request"
 OPERATION_CLASSES: Final = {
     ACCESS_REQUEST: OperationClass.READ,
+    "corrections.announce": OperationClass.WRITE,
     "corrections.correct": OperationClass.WRITE,
     "delegation.pass_on": OperationClass.HANDOVER,
     "disclosure.consult": OperationClass.AUDIT,

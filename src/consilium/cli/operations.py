@@ -8,6 +8,7 @@ COMMANDS: Final[dict[str, str]] = {
     "access.request": "records read",
     "consent.grant": "consent grant",
     "consent.revoke": "consent revoke",
+    "corrections.announce": "records import",
     "corrections.correct": "records correct",
     "credential.issue": "credentials issue",
     "credential.revoke": "credentials revoke",

@@ -10,10 +10,13 @@ reader that does not join chains then sees a withdrawn record and a current one,
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from itertools import pairwise
 from typing import Final
 
 from consilium.contracts.records import records
+from consilium.contracts.writing import standing
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
+from consilium.contracts.writing.writing import Written
 from consilium.ledger.state import StateReader
 
 _MASK: Final = b"next-version-ids"
@@ -110,3 +113,45 @@ def next_chain(state: StateReader, last_version: bytes, visited_versions: Collec
         bundle is not None and bundle.complete and bundle.patient == records.patient_of(state, last_record)
     )
     return next_first_version if is_first and is_recorded else None
+
+
+def standing_of(state: StateReader, record_id: bytes) -> Written | None:
+    """Find a record's basis for writing. A correction without one has that of its earlier versions, in any chain.
+
+    Args:
+        state: The ledger's state.
+        record_id: The record's id.
+
+    Returns:
+        The basis, or None if the network did not yet require one.
+    """
+    return standing.standing_of(state, record_id, _earlier_in_any_chain)
+
+
+def _earlier_in_any_chain(state: StateReader, record_id: bytes) -> bytes | None:
+    if (earlier_id := standing.earlier_version(state, record_id)) is not None:
+        return earlier_id
+    last_version = counterpart(record_id)
+    return last_version if next_chain(state, last_version, ()) == record_id else None
+
+
+def standings(
+    bases: Mapping[bytes, Written | None], next_versions: Mapping[bytes, bytes]
+) -> dict[bytes, Written | None]:
+    """Compute `standing_of` for all records of a chart.
+
+    Args:
+        bases: The basis of each record's bundle, by the record's id.
+        next_versions: The id of each corrected record's next version, including the links between chains.
+
+    Returns:
+        Each record's standing, by its id.
+    """
+    standing_by_record = dict(bases)
+    for first_version in next_versions.keys() - set(next_versions.values()):
+        for earlier_id, later_id in pairwise(chain_from(first_version, next_versions)):
+            if earlier_id in bases and later_id in bases:
+                standing_by_record[later_id] = standing.inherit(
+                    bases[later_id], standing_by_record[earlier_id]
+                )
+    return standing_by_record

@@ -81,7 +81,7 @@ from consilium.contracts.records import (
     records,
     takeover,
 )
-from consilium.contracts.writing import amended, contributions, corrections, writing
+from consilium.contracts.writing import amended, contributions, corrections, standing, writing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX, OperationContext
@@ -184,7 +184,10 @@ _NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = (
 _SEVENTH: Final = tuple(
     {contract.name: contract for contract in (*_SIXTH, *_CHANGED_IN_SEVENTH, *_NEW_IN_SEVENTH)}.values()
 )
-_CHANGED_IN_EIGHTH: Final[tuple[Contract, ...]] = ()
+_CHANGED_IN_EIGHTH: Final[tuple[Contract, ...]] = (
+    standing.RECORDS,  # a bundle of corrections needs no basis of its own
+    standing.CORRECTIONS,  # an author announces such a bundle
+)
 """The contracts that protocol version 8 changes. Each replaces version 7's contract of the same name."""
 _EIGHTH: Final = tuple({contract.name: contract for contract in (*_SEVENTH, *_CHANGED_IN_EIGHTH)}.values())
 _KEPT_AFTER_RETURN: Final = (managed.CONTRACT, offline_key.CONTRACT)

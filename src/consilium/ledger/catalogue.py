@@ -2330,6 +2330,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The record has reached its version limit.",
             "Record it as a new entry.",
         ),
+        "corrections.unrelated": _entry(
+            "A bundle was announced as corrections, but one of its records replaces no earlier record.",
+            "Write new records in a bundle of their own, or do not announce the bundle.",
+        ),
         "corrections.unknown_record": _entry(
             "No record has this id, or its bundle is not complete.",
             "Compare the id with `consilium records list`.",

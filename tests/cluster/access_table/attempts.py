@@ -24,6 +24,7 @@ from consilium.client.session import new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.writing import standing
 from consilium.database import open_database
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
@@ -455,6 +456,14 @@ async def release(hospital, actor, patient):
     record_id = await recent_diagnosis(hospital, actor, patient, HIV_INFECTION)
     diagnosis = condition(ASTHMA, id=record_id, subject=subject(patient))
     return accepted(await actor.http.put(f"/fhir/Condition/{record_id}", diagnosis))
+
+
+@attempt("Announce a correction with one's own key")
+async def announce_correction(hospital, actor, patient):
+    replacement = standing.Replacement(new_id(), patient.records["asthma"])
+    return await actor.session.act(
+        "corrections.announce", standing.AnnounceCorrections(new_id(), [replacement])
+    )
 
 
 @attempt("Delete a record that was entered in error")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from consilium.contracts.people import representation
-from consilium.contracts.writing import contributions, corrections, writing
+from consilium.contracts.writing import contributions, corrections, standing, writing
 from consilium.ledger import codec
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.testkit import contracts as w
@@ -102,6 +102,14 @@ CASES["corrections.correct"] = [
     ("a second time", by(NORTH, CORRECT, FOUNDED, CORRECTING, (NORTH, CORRECT))),
     ("by somebody else", by(SOUTH, CORRECT, FOUNDED, CORRECTING)),
     ("by nothing", by(NORTH, CORRECT, FOUNDED)),
+]
+ANNOUNCE = standing.AnnounceCorrections(
+    CORRECTING[1].bundle, [standing.Replacement(CORRECT.record, CORRECT.outdated)]
+)
+CASES["corrections.announce"] = [
+    ("by the author", by(NORTH, ANNOUNCE, FOUNDED)),
+    ("of a complete bundle", by(NORTH, ANNOUNCE, FOUNDED, CORRECTING)),
+    ("by a patient", by(PETRA, ANNOUNCE, FOUNDED)),
 ]
 CASES["contributions.add"] = [
     ("by the patient", by(PETRA, contributing())),

@@ -2,7 +2,7 @@
 // receipts, with `facts_of` in client/documents/export_format.py.
 
 import { fromBase64 } from "../../client/base64.js";
-import { chainLinks, partOf } from "../../client/chart.js";
+import { chainLinks, partOf, standings } from "../../client/chart.js";
 import { stateKey, stateValue } from "../../client/codec.js";
 import { Refused } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
@@ -34,8 +34,8 @@ export interface Facts {
   record: LedgerRecord;
   isErased: boolean;
   isFinished: boolean;
-  /** An index into STATUSES. */
-  rank: number;
+  /** The basis on which the record's bundle was written. */
+  written: unknown;
   later: string | null;
 }
 
@@ -84,7 +84,7 @@ export async function factsOf(receipts: Receipts, patient: string, id: string): 
   ]);
   if (compartment?.patient !== patient) throw new Refused("rpc.remote_error", `record ${id} belongs to another patient`);
   const isFinished = bundle !== null && bundle.anchored === bundle.count;
-  return { record, isErased, isFinished, rank: partOf(written), later: version?.later ?? null };
+  return { record, isErased, isFinished, written, later: version?.later ?? null };
 }
 
 /** A restored erasure spares the records that were added while the ledger lacked it. An id of zeros says so. */
@@ -108,9 +108,11 @@ export function statusesOf(facts: Map<string, Facts>): Map<string, Status> {
   const corrections = new Map([...facts].flatMap(([id, { later }]) => (later === null ? [] : [[id, later] as const])));
   const authors = new Map([...readable].map(([id, { record }]) => [id, record.author]));
   const later = new Map<string, string>([...corrections, ...chainLinks(corrections, authors)]);
-  return new Map([...readable].map(([id, { rank }]) => {
+  const bases = standings(new Map([...facts].map(([id, { written }]) => [id, written])), later);
+  const ranks = new Map<string, number>([...readable.keys()].map((id) => [id, partOf(bases.get(id))]));
+  return new Map([...ranks].map(([id, rank]) => {
     let after = later.get(id);
-    while (after !== undefined && (readable.get(after)?.rank ?? STATUSES.length) > rank) after = later.get(after);
+    while (after !== undefined && (ranks.get(after) ?? STATUSES.length) > rank) after = later.get(after);
     return [id, after === undefined ? STATUSES[rank]! : "superseded"];
   }));
 }

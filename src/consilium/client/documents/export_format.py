@@ -148,6 +148,7 @@ class Facts(NamedTuple):
     bundle_size: int | None
     rank: int
     later: bytes | None
+    written: writing.Written | None = None
 
     @property
     def is_readable(self) -> bool:
@@ -165,14 +166,16 @@ def facts_of(state: StateReader, identifier: bytes) -> Facts | None:
         return None
     bundle = records.BUNDLES.get(state, record.author, record.bundle)
     version = corrections.VERSIONS.get(state, identifier)
+    write_basis = writing.WRITTEN.get(state, record.author, record.bundle)
     return Facts(
         record,
         compartment.patient,
         compartment.general,
         records.is_erased(state, record),
         bundle.count if bundle is not None and bundle.complete else None,
-        writing.confirmation_rank(writing.WRITTEN.get(state, record.author, record.bundle)),
+        writing.confirmation_rank(write_basis),
         None if version is None else version.later,
+        write_basis,
     )
 
 

@@ -21,15 +21,16 @@ def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
     """Anchor a record, on behalf of the employer if a practitioner sends it. Once the bundle is complete, store why the
     author may write to this chart.
     """
-    destination = context.state.recall(_destination_of, context.sender, body.compartment, body.epoch)
+    destination = context.state.recall(destination_of, context.sender, body.compartment, body.epoch)
     if records.anchor(body, destination, context):
         context.charge(weights.REASON)
         writing.record_reason(body.bundle, destination.patient, destination.author, context)
 
 
-def _destination_of(
+def destination_of(
     state: StateReader, sender: bytes, compartment_id: bytes, epoch_number: int
 ) -> records.Destination:
+    """Return where a sender anchors a record. A practitioner anchors it on behalf of the employer."""
     sender_identity = identity.require(state, sender)
     author = (
         sender_identity.sponsor

@@ -150,6 +150,10 @@ def _correct(body: Correct, context: OperationContext) -> None:
         READ_BEFORE.emit(context, subjects, Corrected(body.record, body.outdated, patient))
 
 
+correct: Final = _correct
+"""The handler of `corrections.correct`, for other contracts. Its own name is part of the frozen protocol versions."""
+
+
 def _unique_subjects(*identities: bytes | None) -> list[bytes]:
     return list(dict.fromkeys(subject for subject in identities if subject is not None))
 

@@ -3,24 +3,28 @@
 Ended relationships leave the active indexes, so one entry per patient and institution remembers the last treatment,
 the last emergency and the longest-lasting orders. Treatments and emergencies remain a basis for REASON_MS, because
 results and letters arrive late. Enrolment is a basis for the same period, because a newborn is enrolled before any
-treatment is attested.
+treatment is attested. From protocol version 8, a consent to the institution for treatment is a basis while it stands.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
-from consilium.contracts.access import emergency, treatment
+from consilium.contracts.access import consent, decision, emergency, facts, treatment
 from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel import fields, keys
 from consilium.contracts.kernel.operation import ID_BYTES, Slot
+from consilium.contracts.kernel.switches import has_care_rules
 from consilium.contracts.people import identity, representation
+from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.state import Overlay, StateReader
 
 REASON_MS: Final = 365 * 24 * 60 * 60 * 1000
+TREATMENT_PURPOSE: Final = "TREAT"
 
 Kind = Literal["birth", "emergency", "none", "order", "patient", "representative", "treatment"]
 NONE: Final = "none"
@@ -28,7 +32,8 @@ NONE: Final = "none"
 
 class Reason(NamedTuple):
     """The reason why an institution may write to a chart, with the id that supports it: an order, treatment
-    relationship or emergency, or the represented or enrolled patient.
+    relationship or emergency, or the represented or enrolled patient. The ground of a treatment is also the patient
+    if it rests on her consent, so that the ledger does not say which consent that is.
     """
 
     kind: Kind
@@ -88,7 +93,31 @@ def reason_of(state: StateReader, author: bytes, patient: bytes, time_ms: int) -
         and time_ms < patient_identity.since_ms + REASON_MS
     ):
         return Reason("birth", patient)
+    if has_care_rules(state, time_ms) and _consents_to_treatment(state, author, patient, time_ms):
+        return Reason("treatment", patient)
     return NO_REASON
+
+
+def _consents_to_treatment(state: StateReader, author: bytes, patient: bytes, time_ms: int) -> bool:
+    """Return whether a consent that names an institution now lets it read any of a patient's categories for treatment.
+
+    The answer does not depend on the record that is written, and so reveals nothing about its category.
+    """
+    own_ids = {consent_id for consent_id, _ in consent.consents_between(state, patient, author)}
+    if not own_ids or (chart := records.PATIENTS.get(state, patient)) is None:
+        return False
+    all_facts = facts.gather(state, author, patient, time_ms)
+    consents = tuple(
+        (consent_id, patient_consent if consent_id in own_ids else consent.without_permits(patient_consent))
+        for consent_id, patient_consent in all_facts.consents
+    )
+    consent_facts = replace(all_facts, consents=consents, mandates=(), glasses=(), relationships=())
+    return any(
+        decision.decide(
+            decision.Question(consent_facts, compartment_id, False, TREATMENT_PURPOSE, time_ms)
+        ).allow
+        for compartment_id in chart.compartments
+    )
 
 
 def last_treatment(state: StateReader, patient: bytes, institution: bytes) -> tuple[int, bytes] | None:

@@ -14,6 +14,8 @@ from dataclasses import dataclass, replace
 from functools import cache
 from typing import Final, NamedTuple, overload
 
+from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes, records as sealing
 from consilium.client.crypto.envelope import Context, SignedHeader, parse_anchored
 from consilium.client.crypto.record_streams import Evidence, evidence_of
@@ -39,7 +41,7 @@ from consilium.contracts.access import access
 from consilium.contracts.people import identity as identities
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
-from consilium.contracts.writing import writing
+from consilium.contracts.writing import standing, writing
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
@@ -863,6 +865,15 @@ async def _with_writing_basis(
         )
         for record in opened_records
     ]
+    state = CertifiedState(session.rpc)
+
+    async def with_inherited_standing(record: Opened) -> Opened:
+        if not standing.lacks_basis(record.written):
+            return record
+        return replace(record, written=await state.judge(lambda reader: standing_of(reader, record.record)))
+
+    if any(map(standing.lacks_basis, bases)):
+        annotated_records = await in_parts(annotated_records, with_inherited_standing)
     return tuple(sorted(annotated_records, key=lambda record: writing.confirmation_rank(record.written)))
 
 

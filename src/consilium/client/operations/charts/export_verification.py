@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from consilium.client.continuations import chain_links
+from consilium.client.continuations import chain_links, standings
 from consilium.client.crypto.envelope import Context
 from consilium.client.crypto.record_streams import Evidence, verify_payload
 from consilium.client.documents import accounting_files, bag, export_format as layout
@@ -25,6 +25,7 @@ from consilium.client.operations.charts import accounting_export, disclosures
 from consilium.client.operations.records.corrections import newest_of
 from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.contracts.people.identity import KEYS
+from consilium.contracts.writing.writing import confirmation_rank
 from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger import crypto
 from consilium.ledger.errors import InvariantBroken, Refused
@@ -100,11 +101,12 @@ def _verify_package(files: PackageFiles, genesis: Genesis) -> Index:
     return msgspec.structs.replace(verifier.index, records=verifier.entries)
 
 
-def statuses_of(facts: Mapping[bytes, Facts]) -> dict[bytes, Status]:
+def statuses_of(facts: Mapping[bytes, Facts], *, inherits: bool = True) -> dict[bytes, Status]:
     """Return the status of each readable record of a chart.
 
     Args:
         facts: What the ledger says about each record, by id.
+        inherits: Whether a correction has the standing of its earlier version. In release 0.4.0, it had not.
 
     Returns:
         The statuses, by id.
@@ -118,7 +120,12 @@ def statuses_of(facts: Mapping[bytes, Facts]) -> dict[bytes, Status]:
         if record_facts.later is not None
     }
     owners = {record_id: (facts[record_id].patient, facts[record_id].record.author) for record_id in ranks}
-    newest_ids = newest_of(ranks, next_versions | chain_links(next_versions, owners))
+    next_versions |= chain_links(next_versions, owners)
+    if inherits:
+        bases = {record_id: record_facts.written for record_id, record_facts in facts.items()}
+        standing_by_record = standings(bases, next_versions)
+        ranks = {record_id: confirmation_rank(standing_by_record[record_id]) for record_id in ranks}
+    newest_ids = newest_of(ranks, next_versions)
     return {
         record_id: _BY_RANK[rank] if record_id in newest_ids else "superseded"
         for record_id, rank in ranks.items()
@@ -170,7 +177,9 @@ class _Verifier:
             yield from _fault(
                 f"record {record_hex}", self._prove, record_hex, omission_codes.get(record_hex), facts
             )
-        statuses = statuses_of(facts)
+        statuses = statuses_of(facts, inherits=False)  # An earlier release may have written the export.
+        if any(statuses.get(bytes.fromhex(entry.record)) != entry.status for entry in index.records):
+            statuses = statuses_of(facts)
         for entry in index.records:
             if (record_id := bytes.fromhex(entry.record)) in facts:
                 yield from _fault(

@@ -17,9 +17,12 @@ import mimetypes
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import standing_of
 from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, HeaderFields, SignedHeader
 from consilium.client.crypto.record_streams import (
     BEGINNING_BYTES,
@@ -429,7 +432,7 @@ async def fetch(
             # The partial file may have belonged to another record, so download from the start.
             await download.run(await asyncio.to_thread(open_decryptor, sources), part_file)
         await asyncio.to_thread(part_file.finish)
-        writing_basis = await session.state(writing.WRITTEN, record_entry.author, record_entry.bundle)
+        writing_basis = await CertifiedState(session.rpc).judge(partial(standing_of, record_id=record))
         return ReadFile(
             record,
             target,

@@ -10,8 +10,11 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, NamedTuple
 
+from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context, parse_anchored
 from consilium.client.crypto.records import open_parsed
@@ -245,7 +248,7 @@ class _Reader:
             if entry is None:
                 raise Refused("readings.not_recorded_here", record_id.hex())
             envelope = await self._session.rpc.get_envelope(entry.envelope)
-            written = await self._session.state(writing.WRITTEN, entry.author, entry.bundle)
+            written = await CertifiedState(self._session.rpc).judge(partial(standing_of, record_id=record_id))
         except Refused as refusal:
             self._withhold(record_id, refusal)
             return None

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.continuations import chain_links
+from consilium.client.continuations import chain_links, standings
 from consilium.client.events import EventCursor, events_of as events_of
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.contracts.access import (
@@ -322,7 +322,23 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
     ]
     if len(corrections_by_record) >= corrections.VERSIONS_MAX - 1:
         summaries = _with_chains_joined(summaries, corrections_by_record, records_by_patient)
+    if corrections_by_record:
+        summaries = _with_inherited_standing(summaries)
     return sorted(summaries, key=lambda record_summary: writing.confirmation_rank(record_summary.written))
+
+
+def _with_inherited_standing(record_summaries: Sequence[RecordLine]) -> list[RecordLine]:
+    """Give each correction that has no basis for writing the standing of the version that it replaces."""
+    standing_by_record = standings(
+        {summary.record: summary.written for summary in record_summaries},
+        {summary.record: summary.later for summary in record_summaries if summary.later is not None},
+    )
+    return [
+        summary
+        if standing_by_record[summary.record] is summary.written
+        else replace(summary, written=standing_by_record[summary.record])
+        for summary in record_summaries
+    ]
 
 
 def _with_chains_joined(

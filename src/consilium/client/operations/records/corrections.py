@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.continuations import next_chain
+from consilium.client.continuations import next_chain, standing_of
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.readers import ReadBy, readers_of
@@ -185,7 +185,7 @@ def _confirmation_rank(state: StateReader, record_id: bytes) -> int:
     record_state = records.visible_record(state, record_id)
     if record_state is None:
         return HIDDEN_RANK
-    return writing.confirmation_rank(writing.WRITTEN.get(state, record_state.author, record_state.bundle))
+    return writing.confirmation_rank(standing_of(state, record_id))
 
 
 def _operations(new_record_id: bytes, old_record_id: bytes, readers: Sequence[ReadBy]) -> list[Operation]:

@@ -25,6 +25,7 @@ from consilium.client.custody import placement
 from consilium.client.custody.deposit_batches import DEPOSITS_PER_CALL_MAX, Deposit, deposit_together
 from consilium.client.custody.fanout import Vaults, send_to_all
 from consilium.client.documents import part2_notice
+from consilium.client.operations.records.writing import announce_corrections
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id, slices
 from consilium.client.wallet import KeptCompartment, Wallet
@@ -451,10 +452,13 @@ async def import_records(
         session, earlier_batches, lambda anchored_count: progress(len(payloads) + anchored_count, total)
     )
     closing_operations = [] if closing is None else await closing()
-    if len(last_batch) > 1 and len(slices([*last_batch, *closing_operations])) > 1:
+    announcements = await announce_corrections(
+        session, patient, bundle, [record_id for record_id, _ in sealed_records], closing_operations
+    )
+    if len(last_batch) > 1 and len(slices([*announcements, *last_batch, *closing_operations])) > 1:
         committed_transactions.append(await session.submit(last_batch[:-1]))
         last_batch = last_batch[-1:]
-    last_batch, *following_batches = slices([*last_batch, *closing_operations])
+    last_batch, *following_batches = slices([*announcements, *last_batch, *closing_operations])
     committed_transactions.append(await session.submit(last_batch, keep=keep_last))
     committed_transactions += [await session.submit(batch) for batch in following_batches]
     progress(total, total)
@@ -710,7 +714,8 @@ async def _main_compartment(
 ) -> tuple[bytes, int, records.Epoch]:
     """Choose the compartment whose key encrypts a record, and return it with its current epoch.
 
-    It is the first one whose key has not been erased. If there is none, the ledger refuses the record.
+    It is the first one whose key has not been erased. If there is none, the ledger refuses the record, and
+    `epochs.renew_erased` creates the next key.
     """
     for compartment_id in compartment_ids[:-1]:
         epoch_number, epoch = await current_epoch(session, compartment_id)

@@ -5,18 +5,24 @@ Such records are confirmed or hidden per bundle, so naming one record decides fo
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.network.history import events_of
+from consilium.client.operations.network.rules import shared_version
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import rules
+from consilium.contracts.people.attestation import institution_of
 from consilium.contracts.records import records
-from consilium.contracts.writing import reasons, writing
+from consilium.contracts.registry import operation
+from consilium.contracts.writing import corrections, reasons, standing, writing
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
+from consilium.ledger.transaction import Operation
 
 SHARED_VERSION_MIN: Final = 3
 """The protocol version from which writing to a chart needs a basis, which is an authorisation such as an order or the
@@ -97,6 +103,41 @@ async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
         return reasons.reason_of(state, author, patient, time_ms) == reasons.NO_REASON
 
     return await CertifiedState(session.rpc).judge(check)
+
+
+async def announce_corrections(
+    session: Session, patient: bytes, bundle: bytes, record_ids: Sequence[bytes], closing: Sequence[Operation]
+) -> list[Operation]:
+    """Build the announcement with which a bundle of corrections needs no basis of its own. `import_records` sends it.
+
+    Args:
+        session: The session of the author or of its practitioner.
+        patient: The patient's id.
+        bundle: The id of the incomplete bundle.
+        record_ids: The ids of all of the bundle's records.
+        closing: The operations that follow the bundle's last anchor, such as `corrections.correct`.
+
+    Returns:
+        The operation to send before the last anchor. The list is empty if the bundle has a new record, if the author
+        has a basis, or before protocol version 8.
+    """
+    links = [
+        codec.decode_trusted(closing_operation.body, corrections.Correct)
+        for closing_operation in closing
+        if closing_operation.name == "corrections.correct"
+    ]
+    old_ids_by_new_id = {link.record: link.outdated for link in links}
+    if old_ids_by_new_id.keys() != set(record_ids) or len(record_ids) > standing.REPLACEMENTS_MAX:
+        return []
+    if not old_ids_by_new_id.keys().isdisjoint(old_ids_by_new_id.values()):
+        return []
+    if await shared_version(session) < rules.CARE_VERSION_MIN:
+        return []
+    author = await CertifiedState(session.rpc).judge(lambda state: institution_of(state, session.identity))
+    if author is None or not await lacks_reason(session, author, patient):
+        return []
+    replacements = [standing.Replacement(*pair) for pair in old_ids_by_new_id.items()]
+    return [operation("corrections.announce", standing.AnnounceCorrections(bundle, replacements))]
 
 
 async def confirm(session: Session, record: bytes) -> Committed:

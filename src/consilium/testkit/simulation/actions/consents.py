@@ -5,12 +5,14 @@ from __future__ import annotations
 from random import Random
 from typing import Final, Self
 
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import consent
-from consilium.client.operations.records import records
+from consilium.client.operations.network.history import consents_of
+from consilium.client.operations.records import records, writing
 from consilium.client.session import Session
 from consilium.contracts.kernel import classes
 from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers, hospitals
-from consilium.testkit.simulation.declarations import Action, pick, require
+from consilium.testkit.simulation.declarations import NOTHING_LOST, Action, Violation, pick, require
 from consilium.testkit.simulation.model import CATEGORIES, GENERAL, Provision
 from consilium.testkit.simulation.world import World
 
@@ -63,6 +65,18 @@ class Grant(Action, frozen=True):
             world.state(ConsentIds)[self.name], _ = await consent.grant(
                 session, grantee, ["TREAT"], not_after_ms=until_ms, compartments=compartments or "everything"
             )
+        await self._expect_reason_to_write(world, session)
+
+    async def _expect_reason_to_write(self, world: World, session: Session) -> None:
+        """Check that a hospital that may read under the new consent may also write."""
+        network, grantee = world.network, world.identity(self.grantee)
+        if network.is_on_old_protocol or network.faults or self.grantee not in world.members:
+            return
+        await wait_until_visible(session.rpc)
+        consents = await consents_of(session.rpc, session.identity)
+        is_denied = any(line.effect == "deny" for line in consents)
+        if not is_denied and await writing.lacks_reason(session, grantee, session.identity):
+            raise Violation(NOTHING_LOST, f"{self.name} does not let {self.grantee} write confirmed records")
 
 
 class Revoke(Action, frozen=True):

@@ -27,7 +27,6 @@ from consilium.testkit.simulation.actions.charts import (
     read_at_gateway,
 )
 from consilium.testkit.simulation.actions.people import (
-    CLAIMED,
     PATIENTS,
     claim_account,
     clinicians,
@@ -200,19 +199,8 @@ def _next_version(world: World, item: Item, marker: str) -> Item:
 
 @contextmanager
 def _replacing(world: World, old_item: Item, *facts: Fact) -> Iterator[None]:
-    """Make facts true, and replace a record.
-
-    A version without a basis for writing does not replace one that had a basis. The old version may therefore stay
-    current if its author's basis can have ended.
-    """
-    patient = world.person(old_item.patient)
-    if old_item.author == patient.institution:
-        has_same_basis = patient.death_ms == 0 and not patient.states & {CLAIMED, "recovered"}
-    else:
-        has_emergency = any(entry.patient == patient.name for entry in world.model.emergencies)
-        has_consent = any(consent.patient == patient.name for consent in world.model.consents.values())
-        has_same_basis = not (has_emergency or has_consent)
-    with world.changing(*facts), world.changing(old_item.replaced, to=has_same_basis or None):
+    """Make facts true, and replace a record. An author can do so even after its basis for writing has ended."""
+    with world.changing(*facts, old_item.replaced):
         yield
 
 

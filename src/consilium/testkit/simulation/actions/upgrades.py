@@ -1,4 +1,4 @@
-"""A network that begins on the previous protocol version, and votes for the newest."""
+"""A network that begins on protocol version 6, and votes for the newest."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from random import Random
 from typing import Final, Self
 
 from consilium.client.operations.network import rules
-from consilium.contracts.network.rules import SHARED
+from consilium.contracts.network.rules import POWERS_VERSION_MIN, SHARED
 from consilium.testkit.simulation.declarations import NO_ERRORS, Action, Violation, require
 from consilium.testkit.simulation.network import NEWEST_PROTOCOL
 from consilium.testkit.simulation.world import World
@@ -17,11 +17,11 @@ NOTICE_S: Final = 3_600
 
 
 class BeginOnOldProtocol(Action, frozen=True):
-    """The network was founded on the previous protocol version."""
+    """The network was founded on an earlier protocol version."""
 
     weight = 0
     opening = 1
-    founding_protocol = NEWEST_PROTOCOL - 1
+    founding_protocol = POWERS_VERSION_MIN - 1
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
