@@ -14,12 +14,14 @@ from typer.testing import CliRunner
 from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from consilium.client.crypto.envelope import HeaderFields
-from consilium.client.operations.records import records
+from consilium.client.operations.charts import charts
+from consilium.client.operations.records import erasure, records
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
+from consilium.contracts.kernel.classes import HIV
 from consilium.database import open_database
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.runtime.retry import Retry
@@ -168,3 +170,34 @@ async def test_the_identity_mapping_is_destroyed_only_after_the_whole_patient_is
         # Who comes again is a stranger.
         (again,) = await run(*bring)
         assert again["patient"] != ada
+
+
+@pytest.mark.extended
+async def test_the_erasure_of_a_category_creates_its_next_key(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
+    async with LocalCluster(1) as cluster:
+        node, hospital, patient = (
+            str(cluster.nodes[0].path),
+            cluster.session(0),
+            Wallet.create("ada", "patient"),
+        )
+        await records.enrol(hospital, "patient", patient)
+        owner, wallet_file = cluster.session(0, patient), tmp_path / "ada.wallet"
+        patient = await records.open_compartments(owner, patient, hospital.identity, lambda kept: None)
+        wallets.save(patient, wallet_file, PASSPHRASE, LOCAL_COST)
+        class_map = await records.class_map_from(owner, patient)
+        compartment, signer = class_map.compartment(HIV), ("--node", node, "--wallet", str(wallet_file))
+        await run("erasure", "request", *signer, "--compartment", compartment.hex(), "--basis", "objected")
+        assert wallets.load(wallet_file, PASSPHRASE).compartment_secret(compartment, 1) is not None
+        diagnosis = Payload(b"B20", HeaderFields("Binary", "1", "text/plain"), (HIV,))
+        await records.import_records(hospital, patient.identity, [diagnosis], class_map=class_map)
+        await cluster.commit(0)
+        chart = await charts.read_chart(owner, owner.rpc, "PATRQT", patient.identity)
+        assert [record.payload for record in chart.opened] == [b"B20"]
+
+        # Release 0.4.0 erased a category without creating its next key.
+        await erasure.request(owner, "objected", compartment=compartment)
+        listing = ("records", "list", "--node", node, "--patient", patient.identity.hex())
+        assert "keys renew" in (await asyncio.to_thread(CliRunner().invoke, app, listing)).output
+        await run("keys", "renew", compartment.hex(), *signer)
+        assert "keys renew" not in (await asyncio.to_thread(CliRunner().invoke, app, listing)).output

@@ -857,6 +857,7 @@ export default {
   "records.id_taken": ["A record or compartment with this id already exists.", "Generate a new random id, and sign again."],
   "records.imported_before": ["This institution has already imported this file, and its records are on the ledger.", "No action is needed. To import every record a second time, use `--again`."],
   "records.journal_unusable": ["The import journal of an earlier release, `intake.sqlite`, is damaged.", "Restore the file from a copy, and run `consilium node migrate`."],
+  "records.key_erased": ["The patient erased this category, and only the patient can create its next key. The record waits.", "Ask the patient to confirm the new key in the portal, or to run `consilium keys renew`. The record is then retried automatically."],
   "records.key_unchanged": ["The new epoch has the public key of the epoch that it ends.", "Make a new compartment key for the new epoch."],
   "records.last_epoch": ["The compartment has reached the maximum epoch number.", "Report this as a bug. No compartment should reach this limit."],
   "records.moved_already": ["The record has already been moved to a different destination.", "Move the record that replaced it, which the message names."],

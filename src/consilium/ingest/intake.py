@@ -18,10 +18,10 @@ from consilium.client import wallet as wallets
 from consilium.client.custody import placement
 from consilium.client.operations.consent import representation
 from consilium.client.operations.identity import managed
-from consilium.client.operations.records import records as recording, writing
+from consilium.client.operations.records import epochs, records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc import Cursor, RpcClient
-from consilium.client.session import Session
+from consilium.client.session import RefusedByLedger, Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.client.wallet.file import LOCAL_COST, looks_generated
@@ -567,11 +567,22 @@ class Intake:
         else:
             patient_wallet = await self._admit(patient_wallet, file, key)
         await self._protect(patient_wallet)
+        await self._renew_erased_keys(patient_wallet, key)
         await writing.invite(Session(self._rpc, self._genesis, patient_wallet), self._session.identity)
         class_map = await recording.class_map_from(self._session, patient_wallet)
         if self._class_map_cache is not None:
             self._class_map_cache[patient_wallet.identity] = class_map
         return class_map
+
+    async def _renew_erased_keys(self, patient_wallet: Wallet, key: PatientKey) -> None:
+        """Give each erased category its next key. If the ledger refuses that, only those categories wait."""
+        with contextlib.suppress(RefusedByLedger):
+            await epochs.renew_erased(
+                Session(self._rpc, self._genesis, patient_wallet),
+                patient_wallet,
+                lambda wallet: self._save(key, wallet),
+                to={self._session.identity: self._rpc, **self._other_custodians},
+            )
 
     async def _protect(self, patient_wallet: Wallet) -> None:
         """Protect a managed account if the institution has opted in, unless the wallet is not its only key."""

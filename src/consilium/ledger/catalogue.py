@@ -1598,6 +1598,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "A record or compartment with this id already exists.",
             "Generate a new random id, and sign again.",
         ),
+        "records.key_erased": _entry(
+            "The patient erased this category, and only the patient can create its next key. The record waits.",
+            "Ask the patient to confirm the new key in the portal, or to run `consilium keys renew`. The record is "
+            "then retried automatically.",
+        ),
         "records.key_unchanged": _entry(
             "The new epoch has the public key of the epoch that it ends.",
             "Make a new compartment key for the new epoch.",

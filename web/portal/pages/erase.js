@@ -3,6 +3,7 @@
 import { html, nothing } from "lit";
 import { hasStrictPowers } from "../../client/blocks.ts";
 import { generalOf } from "../../client/consents.js";
+import { erasedKeys, renewErasedKeys } from "../../client/erased-keys.ts";
 import { coversNewerRecords, erase, erasureCertificate, erasures } from "../../client/erasure.js";
 import { staticContext } from "../chart/context.ts";
 import { entryLine } from "../chart/entry.ts";
@@ -38,10 +39,13 @@ class ErasePage extends Page {
     this.holds = new Map();
     /** The record that the address names. @type {import("../chart/context.ts").PortalEntry | undefined} */
     this.entry = undefined;
+    /** Whether an erased category waits for its next key. */
+    this.needsKey = false;
   }
 
   async load() {
     this.past = await erasures(this.session, this.patient);
+    this.needsKey = this.isOwn && (await erasedKeys(this.session)).length > 0;
     const requesters = this.past.filter(({ outcome }) => outcome === "contested").map((erasure) => erasure.requested_by);
     const identities = await Promise.all(requesters.map((id) => this.session.state("identity", id)));
     this.guardians = new Set(requesters.filter((_, index) => identities[index]?.kind !== "institution"));
@@ -63,6 +67,8 @@ class ErasePage extends Page {
 
   view() {
     return html`<cs-refusal .error=${this.problem}></cs-refusal>
+      ${this.needsKey ? html`<h2>${t("erase.key")}</h2><p>${t("erase.key.why")}</p>
+        <div class="buttons"><button @click=${() => this.#renewKeys()}>${t("erase.key.button")}</button></div>` : nothing}
       ${this.path[0] ? this.#one() : html`<p>${t("erase.one.how")}</p><p><a href="#/records">${t("erase.one.to")}</a></p>`}
       <h2>${t("erase.all")}</h2>
       <p>${about(this.isOwn, "erase.all.why")}</p>
@@ -132,6 +138,17 @@ class ErasePage extends Page {
         ${outcome === "due" ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}
       ${verified(one.timeMs)}
       <button class="quiet" @click=${() => this.#certificate(one.erasure)}>${t("erase.certificate")}</button>`;
+  }
+
+  async #renewKeys() {
+    const done = await sign({ title: t("erase.key"), button: t("erase.key.button"), shows: html`<p>${t("erase.key.means")}</p>`,
+      act: async () => {
+        // If a custodian is unreachable, the next login delivers its share.
+        await this.home.owing(true);
+        await renewErasedKeys(this.session, (wallet) => this.home.save(wallet));
+        await this.home.owing(false);
+      } });
+    if (done) this.reload();
   }
 
   // What a hospital ordered of its own records.

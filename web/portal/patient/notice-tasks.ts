@@ -1,6 +1,7 @@
 // The portal's own tasks: urgent notices, requests for access and new records. They need only the ledger's events.
 
 import { html } from "lit";
+import { erasedKeys } from "../../client/erased-keys.ts";
 import type { Task, TaskContext, TaskList } from "../parts/hooks.ts";
 import { t } from "../parts/language.js";
 import { name } from "../parts/sentence.js";
@@ -54,7 +55,14 @@ function recordTasks(context: TaskContext, notices: Notice[]): Task[] {
   }];
 }
 
+/** Asks the patient for the next key of an erased category, which only she can create. */
+async function keyTasks({ session, patient }: TaskContext): Promise<Task[]> {
+  const isNeeded = patient === session.identity && (await erasedKeys(session)).length > 0;
+  return isNeeded ? [{ page: "erase", title: () => t("erase.key"), detail: () => t("erase.key.why"), tone: "neutral", count: 1 }] : [];
+}
+
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
-  const listOf = (notices: Notice[]): TaskList => ({ tasks: [...noticeTasks(context, notices), ...recordTasks(context, notices)] });
+  const missingKeys = await keyTasks(context);
+  const listOf = (notices: Notice[]): TaskList => ({ tasks: [...missingKeys, ...noticeTasks(context, notices), ...recordTasks(context, notices)] });
   return listOf(await watchNotices(context.session, context.patient, context.signal, (notices) => context.update(listOf(notices))));
 }

@@ -27,7 +27,7 @@ from typer.models import ArgumentInfo
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.durations import resolve_durations
-from consilium.appkit.cli.inputs import asking_after, identity_id, open_wallet, wall_ms
+from consilium.appkit.cli.inputs import asking_after, identity_id, open_wallet, open_wallet_to_change, wall_ms
 from consilium.appkit.cli.nodes import FindNode, Node, find_node
 from consilium.appkit.cli.output import Answer, Report, reporting
 from consilium.appkit.cli.runner import complete
@@ -47,10 +47,14 @@ _P = ParamSpec("_P")
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """A wallet, and the identity that it signs for if that is not the wallet's own."""
+    """A wallet, and the identity that it signs for if that is not the wallet's own.
+
+    `save_change` stores the changes from one state of the wallet to another, if the wallet can be changed.
+    """
 
     wallet: Wallet
     speaks_for: bytes | None = None
+    save_change: Callable[[Wallet, Wallet], object] | None = None
 
 
 def anybody(
@@ -62,7 +66,8 @@ def anybody(
     """Sign with the wallet given by `--wallet`, or else as the institution of the node's folder."""
     if wallet_file is None:
         return Signer(node.institution(), speaks_for)
-    return Signer(open_wallet(wallet_file, passphrase_file), speaks_for)
+    wallet, save_change = open_wallet_to_change(wallet_file, passphrase_file)
+    return Signer(wallet, speaks_for, save_change)
 
 
 def person(
@@ -114,7 +119,7 @@ def signed(
     """Return a decorator that turns an async function of a `Session` into a command.
 
     The function may also declare `report: Report` to print notes and partial results, `chosen: Node` for the
-    selected node, and `find: FindNode` to reach other nodes.
+    selected node, `find: FindNode` to reach other nodes, and `signer: Signer` to change the wallet.
 
     Args:
         by: Chooses the signer and declares the options for that: `anybody`, `person`, `institution` or a similar
@@ -131,11 +136,18 @@ def signed(
                 selected_node = find_node(context, node)
                 arguments |= {"report": report, "chosen": selected_node, "find": context.obj}
                 with asking_after(partial(_reach, selected_node)):
-                    values = {parameter.name: _value(parameter, arguments) for parameter in own_parameters}
+                    values = {
+                        parameter.name: _value(parameter, arguments)
+                        for parameter in own_parameters
+                        if parameter.annotation is not Signer
+                    }
                     signer = by(
                         selected_node,
                         **{parameter.name: arguments[parameter.name] for parameter in signer_parameters},
                     )
+                values |= {
+                    parameter.name: signer for parameter in own_parameters if parameter.annotation is Signer
+                }
 
                 async def run() -> Answer:
                     async with selected_node.connect() as (rpc, genesis):
@@ -187,7 +199,7 @@ def _options(parameter: Parameter) -> list[Parameter]:
     builder = _builder_of(parameter)
     if builder is not None:
         return list(signature(builder.of, eval_str=True).parameters.values())
-    return [] if parameter.annotation in (Report, Node, FindNode) else [parameter]
+    return [] if parameter.annotation in (Report, Node, FindNode, Signer) else [parameter]
 
 
 def _value(parameter: Parameter, arguments: Mapping[str, Any]) -> Any:

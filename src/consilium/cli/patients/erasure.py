@@ -17,10 +17,11 @@ from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
-from consilium.appkit.cli.signing import Made, anybody, institution, signed, unsigned
+from consilium.appkit.cli.signing import Made, Signer, anybody, institution, signed, unsigned
 from consilium.cli.consent.linked_denials import LinkedAccount
 from consilium.cli.context.nodes import target
 from consilium.cli.patients import linked_erasure
+from consilium.cli.patients.erased_keys import renew_after_erasure
 from consilium.cli.patients.erasure_output import (
     certified_value,
     describe_certificate,
@@ -95,6 +96,7 @@ def _compartment_and_epoch(
 async def request(
     session: Session,
     report: Report,
+    signer: Signer,
     basis: Annotated[ErasureBasis, option("--basis", "The legal basis.")],
     records: Annotated[
         list[bytes] | None,
@@ -129,6 +131,8 @@ async def request(
         session, basis, patient=patient, record_ids=records, compartment=compartment, epoch=epoch
     )
     answer = _verdict_answer(verdict, commit_result)
+    if compartment is not None:
+        await renew_after_erasure(session, signer, patient or session.identity, report)
     if is_own and any("application" in held_item for held_item in answer.value["kept"]):
         with suppress(Refused):  # The erasure is committed, and `erasure kept` can ask again.
             answer.value["retained"] = await retained_value(session)

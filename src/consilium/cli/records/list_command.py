@@ -8,10 +8,11 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import when
 from consilium.appkit.cli.nodes import require_known
-from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.signing import unsigned
 from consilium.cli.context.write_reasons import reason_value
+from consilium.cli.patients.erased_keys import ask_for_keys
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.session import Session
 from consilium.contracts.descriptions import describe_written
@@ -23,6 +24,7 @@ app = group()
 @unsigned
 async def list_(
     session: Session,
+    report: Report,
     patient: Annotated[bytes, variant(options.Patient, "The patient's id or did:key.")],
     hidden: Annotated[bool, option("--hidden", "Include records that the patient has hidden.")] = False,
 ) -> Answer:
@@ -32,6 +34,7 @@ async def list_(
     """
     await require_known(session.rpc, patient)
     all_records = await records_of(session.rpc, patient)
+    await ask_for_keys(session, patient, report)
     listed_records = [
         record_line
         for record_line in all_records

@@ -20,8 +20,11 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
-RETRIED_CODE_PREFIXES: Final = ("wallet.",)
-"""Prefixes of the errors that an operator repairs outside the review queue. Their items are retried automatically."""
+KEY_ERASED: Final = "records.key_erased"
+RETRIED_CODE_PREFIXES: Final = ("wallet.", KEY_ERASED, "erasure.erased")
+"""Prefixes of the errors that are repaired outside the review queue. Their items are retried automatically. Release
+0.4.0 reported an erased category as `erasure.erased`.
+"""
 ACTOR: Final = "the ingestion queue"
 
 _CHANGES, _KEY = "changes", "batch"

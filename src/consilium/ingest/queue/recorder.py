@@ -21,6 +21,7 @@ import msgspec
 
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import in_parts
+from consilium.client.operations.records import epochs
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
@@ -35,6 +36,7 @@ from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import Item, Person, Share, encode
+from consilium.ingest.queue.held_parts import KEY_ERASED
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, Row, Run
 from consilium.ingest.queue.patients import document, minimal_patient
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
@@ -56,6 +58,10 @@ SETUP_CACHE_MAX: Final = 20_000
 ENROLMENTS_AT_ONCE_MAX: Final = 16
 """The number of patients without records whose accounts are set up concurrently."""
 _IMPORTED_BEFORE: Final = "records.imported_before"
+_ASK_PATIENT: Final = (
+    "the patient erased this record's category. The record is retried once she has created the next key, which the "
+    "portal asks her to do. She can also run `consilium keys renew`"
+)
 _FIRST, _RESUME, _AFRESH = range(3)
 """The three attempts to record a set of changes. The first does not check the ledger for earlier attempts, the second
 resumes a partly recorded bundle, and the third starts over.
@@ -225,11 +231,21 @@ class QueueRecorder:
             b"" if attempt == _AFRESH else digest,
             attempt == _FIRST and sum(len(change.raw or b"") for change in changes) <= SMALL_BYTES,
         )
+        was_set_up = identity in self._class_maps
         try:
             intake = await self._build_importer(part, identity)
             import_result = await intake.take(self._as_import_file(part, changes_to_send, digest), run=run)
         except Refused as refusal:
             self._class_maps.pop(identity, None)  # The patient's compartments may have changed.
+            if refusal.code == "erasure.erased":
+                await self.catch_up()
+                if not await epochs.erased_keys(self._session, identity):
+                    raise
+                # The next attempt creates the category's new key, if this institution has the patient's wallet.
+                if not was_set_up:
+                    raise Refused(KEY_ERASED, _ASK_PATIENT) from None
+                await self._run(identity, part, changes, digest, progress, max(attempt, _RESUME))
+                return
             if attempt == _AFRESH or refusal.code != "records.id_taken":
                 raise
             # The run was recorded after the backup that the queue was restored from, or an earlier attempt's

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Final, Self
 
 from consilium.client.operations.charts import charts
-from consilium.client.operations.records import erasure
+from consilium.client.operations.records import epochs, erasure
 from consilium.contracts.records.records import RECORDS
 from consilium.runtime.retry import Retry
 from consilium.storage.schema import ENVELOPE
@@ -17,7 +18,15 @@ from consilium.testkit.simulation.actions import operations
 from consilium.testkit.simulation.actions.charts import diagnosis
 from consilium.testkit.simulation.actions.consents import compartment_of
 from consilium.testkit.simulation.actions.people import DAY_MS, clinicians
-from consilium.testkit.simulation.declarations import ERASED, Action, Violation, invariant, pick, require
+from consilium.testkit.simulation.declarations import (
+    ERASED,
+    NOTHING_LOST,
+    Action,
+    Violation,
+    invariant,
+    pick,
+    require,
+)
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import GENERAL, Item
 from consilium.testkit.simulation.world import World, describe
@@ -127,6 +136,9 @@ class EraseCategory(Action, frozen=True):
         with world.changing(*(item.erased for item in items)):
             verdict, _ = await erasure.request(session, BASIS, compartment=compartment)
         world.state(Erasures).ids.append(verdict.erasure)
+        await epochs.renew_erased(session, session.wallet, partial(world.wallets.__setitem__, self.patient))
+        if any((await epochs.erased_keys(session, session.identity)).values()):
+            raise Violation(NOTHING_LOST, f"{self.patient}'s erased category accepts no new record")
 
 
 class ErasePatient(Action, frozen=True):
