@@ -33,6 +33,7 @@ from consilium.contracts.access.disclosures import CONSULTATIONS, Consultation, 
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.people.representation import require_patient, require_writable
+from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger import codec
@@ -190,20 +191,39 @@ class PatientDataService:
     ) -> tuple[list[bytes], bool]:
         """Return a page of staff's reads. Anyone but the patient gets only the openings of general records.
 
-        They get no stated reasons, because a reason can name a sensitive topic.
+        They get no stated reasons, because a reason can name a sensitive topic. For the same reason, their entries name
+        only care that is in the general records.
         """
-        from consilium.database import staff_reads
+        from consilium.database import care_relationships, staff_reads
 
         is_patient = consultation is None or consultation.basis == accounting.PATIENT
         database = self._database()
         database.prepare(staff_reads.SCHEMA)
+        database.prepare(care_relationships.SCHEMA)
         with database.read() as transaction:
+            relationships = [
+                relationship
+                for relationship in care_relationships.of_patients(transaction, [patient], 0)[patient]
+                if is_patient or (relationship.is_general and self._are_general(relationship.records))
+            ]
             reads = (
                 read if is_patient else msgspec.structs.replace(read, reason="")
                 for read in staff_reads.reads_of(transaction, patient)
                 if is_patient or read.is_general
             )
-            return _page_of(map(msgspec.json.encode, islice(reads, after, None)), None)
+            named_reads = (staff_reads.with_care(read, relationships) for read in islice(reads, after, None))
+            return _page_of(map(msgspec.json.encode, named_reads), None)
+
+    def _are_general(self, record_ids: Sequence[bytes]) -> bool:
+        """Return whether records are still in the general compartment, which a patient can move them out of."""
+        state = self._state()
+        return all(
+            (record := records.RECORDS.get(state, record_id)) is not None
+            and (compartment := records.COMPARTMENTS.get(state, record.compartment)) is not None
+            and compartment.general
+            and not records.is_erased(state, record)
+            for record_id in record_ids
+        )
 
     def _research_uses(self, consultation: Consultation) -> list[ResearchUse]:
         from consilium.node.services.patient_data import tables
@@ -358,7 +378,7 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
-    from consilium.database import care_plans, chart_entries
+    from consilium.database import care_plans, care_relationships, chart_entries
     from consilium.ingest.review import correction_requests
     from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
@@ -378,6 +398,8 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("filing", section, json_value(value))
     for section, value in care_plans.export(transaction, patient):
         yield DataItem("care_plans", section, json_value(value))
+    for section, value in care_relationships.export(transaction, patient):
+        yield DataItem("care", section, json_value(value))
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
             yield DataItem(application, section, json_value(value))

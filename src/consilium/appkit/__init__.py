@@ -11,6 +11,8 @@ from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from consilium.appkit import (
+        care,
+        deaths,
         demo_actors,
         filing,
         hooks,
@@ -251,9 +253,11 @@ __all__ = [
     "argument",
     "began_s",
     "beginning",
+    "care",
     "codes_in",
     "committed",
     "completion",
+    "deaths",
     "demo_actors",
     "digits",
     "duration",
@@ -330,7 +334,9 @@ __all__ = [
 ]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
+    "care": ("STORE", "Care", "note"),
     "completion": ("names",),
+    "deaths": ("STORE", "has_died", "has_died_in_call", "report_alive", "stages"),
     "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
     "filing": ("REMOVED_CODE", "STORE", "add", "file", "has_declined", "require_institution", "update"),
     "idempotency_table": ("declare", "files_in", "load_file"),

@@ -686,6 +686,13 @@ class IntakeSection(Section, frozen=True):
             "(docs/concepts/classification.md). Empty: none.",
         ),
     ] = ""
+    screen_letters: Annotated[
+        bool,
+        Meta(
+            description="Read the text of letters, notes and reports, and file those without a sensitive topic as "
+            "general records (docs/guides/operators/letters.md). If false, they are restricted."
+        ),
+    ] = False
     patients_folder: Annotated[
         str,
         Meta(
@@ -765,6 +772,13 @@ class GatewaySection(Section, frozen=True):
         Meta(
             description="Deny charts to staff who never had a role or a licence. `consilium doctor` lists them. The "
             "node reads this key too (docs/concepts/authorization.md)."
+        ),
+    ] = False
+    require_reason: Annotated[
+        bool,
+        Meta(
+            description="Ask staff for a reason before they open the chart of a patient who is not in their care. "
+            "Strict mode always asks (docs/guides/operators/strict-mode.md)."
         ),
     ] = False
     audit_log_days: Annotated[

@@ -89,6 +89,12 @@ def reschedule(database: Database, checked: FollowUp, result: FollowUp | None, c
             _save(transaction, result, check_ms)
 
 
+def check_at(transaction: DatabaseTransaction, patient: bytes, check_ms: int) -> None:
+    """Set the time of a patient's next check, if the institution follows the patient."""
+    is_patient = PATIENTS.c.patient == transaction.database.patient_ref(patient)
+    transaction.execute(PATIENTS.update().where(is_patient).values(check_ms=check_ms))
+
+
 def due(database: Database, now_ms: int, limit: int) -> list[FollowUp]:
     """Return the follow-ups whose check is due, oldest first."""
     query = PATIENTS.select().where(PATIENTS.c.check_ms <= now_ms).order_by(PATIENTS.c.check_ms)

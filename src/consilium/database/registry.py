@@ -37,6 +37,8 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.staff_reads",
     "consilium.database.new_staff",
     "consilium.database.care_plans",
+    "consilium.database.care_relationships",
+    "consilium.database.recorded_deaths",
     # The node
     "consilium.node.services.patient_index.directory",
     "consilium.node.services.patient_index.tag_table",

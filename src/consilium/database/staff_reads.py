@@ -12,7 +12,9 @@ from typing import Final
 import msgspec
 import sqlalchemy as sa
 
-from consilium.client.rpc.disclosure_log import StaffRead
+from consilium.client.rpc.disclosure_log import NamedCare, StaffRead
+from consilium.contracts.kernel.purposes import covers
+from consilium.database.care_relationships import CareRelationship, nearest_covering
 from consilium.database.connection import Database
 from consilium.database.schema import StoreSchema, patient_column
 from consilium.database.transaction import DatabaseTransaction
@@ -70,3 +72,14 @@ def reads_of(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Staff
     """Yield a patient's entries, oldest period first."""
     for row in transaction.rows_of(ENTRIES, patient):
         yield transaction.unpack(row.entry, StaffRead)
+
+
+def with_care(read: StaffRead, relationships: Sequence[CareRelationship]) -> StaffRead:
+    """Add the care that explains a read, if one of the relationships covered it.
+
+    Pass only the relationships that the recipient may see, so that the result does not depend on a hidden one.
+    """
+    relationship = nearest_covering(relationships, bytes.fromhex(read.reader), read.time_ms)
+    if relationship is None or read.is_refused or not covers("TREAT", read.purpose):
+        return read
+    return msgspec.structs.replace(read, care=NamedCare(relationship.kind, max(0, relationship.start_ms)))

@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     )
     from consilium.formats.fhir.dosage import dosage_text
     from consilium.formats.fhir.elements import YEARS, Member, bounded, in_a_line
+    from consilium.formats.fhir.patient_details import is_deceased
     from consilium.formats.fhir.primitives import REASON
     from consilium.formats.fhir.strict import read_resource
     from consilium.formats.fhir.strict_json import read_json
@@ -116,6 +117,7 @@ __all__ = [
     "format_money",
     "identity",
     "in_a_line",
+    "is_deceased",
     "is_denied",
     "lean",
     "list_medications",

@@ -28,6 +28,7 @@ class QueuedRun:
         resumed: The bundle that an earlier attempt left incomplete.
         seed: Makes the ids of further records the same in every attempt.
         is_small: Whether the run is so small that it should share thread switches with other patients' runs.
+        writer: The staff member who wrote the changes, even if their session has ended, or empty for a system.
     """
 
     deletions: Sequence[Deletion]
@@ -39,6 +40,7 @@ class QueuedRun:
     resumed: bytes | None = None
     seed: bytes = b""
     is_small: bool = False
+    writer: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)

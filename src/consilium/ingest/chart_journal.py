@@ -16,6 +16,7 @@ from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.database.filings import FOLLOWED_TYPES
+from consilium.ingest import care_events
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
@@ -147,17 +148,25 @@ class ChartJournal:
     async def before_writing(
         self, job: ChartImport, prepared: Prepared, changes: DeduplicationResult
     ) -> None:
-        """Store what must survive a crash during the write: review items, skipped ids and categories."""
+        """Store what must survive a crash during the write: review items, care, skipped ids and categories."""
         if changes.unresolved:
             await asyncio.to_thread(
                 hold_unresolved, self.database, job.source, job.patient, changes.unresolved
             )
+        await self.note_care(job.patient, changes, job.run.writer if job.run else b"")
         if not changes.payloads:
             return
         if job.run is not None:
             await job.run.keep_same(changes.same)
         await self._classifier.note(job.bundle, job.patient, prepared)
         await self._classifier.note_served_ids(job.patient, changes)
+
+    async def note_care(self, patient: bytes, changes: DeduplicationResult, creator: bytes = b"") -> None:
+        """Durably store what the changes say about the patient's care and death."""
+        if versions := care_events.followed_versions(changes):
+            await self.database.write_grouped(
+                self._journal.note_care, patient, versions, creator, self._session.clock_ms
+            )
 
     async def write_once(
         self,

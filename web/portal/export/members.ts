@@ -41,7 +41,13 @@ export interface Lookup {
 }
 
 /** An institution's report that a staff member read the patient's data, or was refused. */
+export interface NamedCare {
+  kind: "booking" | "visit" | "admission" | "order" | "referral";
+  start_ms: number;
+}
+
 export interface StaffRead {
+  care?: NamedCare;
   time_ms: number;
   reader: string;
   role: string;

@@ -1,7 +1,7 @@
 // Merges a patient's logs into one list, with one entry for each opening of the chart, like
 // client/operations/charts/openings.py. The list is for display only: the proofs belong to the logs.
 
-import type { StaffRead } from "../export/members.ts";
+import type { NamedCare, StaffRead } from "../export/members.ts";
 import type { Access } from "./access-lines.js";
 
 /** A longer pause between two reads by one person begins a new opening. */
@@ -30,6 +30,8 @@ export interface Opening {
   bases: string[];
   /** The reasons that the reader stated in place of a treatment relationship. */
   reasons: string[];
+  /** The bookings, visits, admissions, orders and referrals that explain the reads. */
+  care: NamedCare[];
   emergency: { ground: string | null; second: string | null } | null;
   /** Whether a program made any request, and whether a person did. A read of the institution's own records states neither. */
   automated: boolean;
@@ -90,7 +92,7 @@ function kindOf(opening: Opening): Opening["kind"] {
 
 const emptyPart = (who: string | null, purpose: string | null, timeMs: number): Opening => ({
   kind: "read", who, purpose, timeMs, endMs: timeMs, roles: {}, released: 0, ownRecords: [], compartments: [], refusedCompartments: [],
-  sources: [], refusedSources: [], bases: [], reasons: [], emergency: null, automated: false, manual: false, count: 1,
+  sources: [], refusedSources: [], bases: [], reasons: [], care: [], emergency: null, automated: false, manual: false, count: 1,
 });
 
 function ledgerPart({ kind, who, purpose, timeMs, records, compartments, basis, ground, second, automated }: Access): Opening {
@@ -108,6 +110,7 @@ const staffPart = (read: StaffRead): Opening => ({
   sources: read.is_refused ? [] : [read.source],
   refusedSources: read.is_refused ? [read.source] : [],
   reasons: read.reason ? [read.reason] : [],
+  care: read.care ? [read.care] : [],
   automated: read.is_automated,
   manual: !read.is_automated,
 });
@@ -126,6 +129,7 @@ const joined = (opening: Opening, part: Opening): Opening => ({
   refusedSources: union(opening.refusedSources, part.refusedSources),
   bases: union(opening.bases, part.bases),
   reasons: union(opening.reasons, part.reasons),
+  care: [...new Map([...opening.care, ...part.care].map((care) => [`${care.kind} ${care.start_ms}`, care])).values()],
   emergency: opening.emergency ?? part.emergency,
   automated: opening.automated || part.automated,
   manual: opening.manual || part.manual,

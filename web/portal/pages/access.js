@@ -112,6 +112,7 @@ class AccessPage extends Page {
       applications.length ? t("access.also", { what: sourcesText(applications) }) : "",
       ...bases.filter((basis) => basis !== "break-glass" && who !== this.patient).map((basis) => about(this.isOwn, `access.because.${basis}`)),
       refused.length ? t(refusalKey(opening), { what: listed(refused) }) : "",
+      ...opening.care.map((care) => t(`access.care.${care.kind}`, { day: day(care.start_ms) })),
       ...reasons.map((reason) => t("access.statedReason", { reason })),
       automated ? t(automationKey(opening)) : "",
       isOther && kind !== "looked" ? html`<a href=${this.apps.has(who) ? "#/apps" : this.ownGuests.has(who) ? "#/links" : this.guests.has(who) ? "#/sharing" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",

@@ -7,12 +7,12 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.appkit import filing
+from consilium.appkit import care, deaths, filing
 from consilium.applications.visit.model.appointment import Appointment
 from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction, StoreSchema, patient_column
 
-SCHEMA: Final = StoreSchema("visit", after=(filing.STORE,))
+SCHEMA: Final = StoreSchema("visit", after=(filing.STORE, care.STORE, deaths.STORE))
 APPOINTMENTS: Final = SCHEMA.table(
     "appointments",
     sa.Column("visit", sa.LargeBinary, primary_key=True),  # a keyed hash

@@ -47,7 +47,7 @@ async def _staff_reads(session: Session) -> dict[str, Any]:
     responses = await patient_data.staff_reads_of(session)
     return {
         "staff_reads": [
-            {"institution": institution.hex(), **msgspec.structs.asdict(read)}
+            {"institution": institution.hex(), **msgspec.to_builtins(read)}
             for institution, reads in responses.items.items()
             for read in reads
         ],

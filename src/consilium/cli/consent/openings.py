@@ -29,6 +29,7 @@ def answer(opening_list: OpeningList, report: Report) -> Answer:
 
 
 def _value(opening: Opening) -> dict[str, Any]:
+    visits = [{"kind": care.kind, "start_ms": care.start_ms} for care in sorted(opening.care)]
     return {
         "start_ms": opening.start_ms,
         "end_ms": opening.end_ms,
@@ -45,15 +46,17 @@ def _value(opening: Opening) -> dict[str, Any]:
         "automated": opening.is_automated,
         "count": opening.count,
         **({"reasons": sorted(opening.reasons)} if opening.reasons else {}),
+        **({"care": visits} if visits else {}),
     }
 
 
 def _row(opening: Opening) -> tuple[object, ...]:
+    visits = (f"{care.kind} of {when(care.start_ms)}" for care in sorted(opening.care))
     return (
         when(opening.start_ms),
         opening.reader.hex(),
         ", ".join(opening.roles.values()),
-        "; ".join((opening.purpose, *map(sanitise_name, sorted(opening.reasons)))),
+        "; ".join((opening.purpose, *visits, *map(sanitise_name, sorted(opening.reasons)))),
         opening.records,
         ", ".join(sorted(opening.read)) + (f" ({opening.count} times)" if opening.count > 1 else ""),
         ", ".join(sorted(opening.refused)),

@@ -1,7 +1,8 @@
 """Set up the demo's two doctors at the hospital that needs the patient's records.
 
-That hospital's FHIR gateway runs as a separate process and lets them log in without a password. The patient is on
-today's list. Each doctor has a licence and a wallet file, so together they can open the chart in an emergency.
+That hospital's FHIR gateway runs as a separate process and lets them log in without a password. The patient has a
+booking and is on today's list, so the doctors need no reason to open her chart. Each doctor has a licence and a wallet
+file, so together they can open the chart in an emergency.
 """
 
 from __future__ import annotations
@@ -41,11 +42,12 @@ GATEWAY_SETTINGS: Final = {
     "login.demo": "true",
     "gateway.recorder_process": "false",
     "gateway.filing_delay_s": "2",
+    "gateway.require_reason": "true",
 }
 
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
-    """Enrol the demo's two doctors, have `issuer` license them, and put the patient on today's patient list."""
+    """Enrol the demo's two doctors, have `issuer` license them, and book the patient for today."""
 
     async def enrol(name: str, wallet_file: Path) -> bytes:
         doctor = Wallet.create(name, identity.PRACTITIONER)
@@ -66,14 +68,19 @@ async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: 
         node,
         hospital.wallet,
         ids_by_name,
+        patient.identity,
         {**patient_list, "member": [{"entity": member}]},
     )
 
 
 def _store_staff_and_list(
-    node: NodeFolder, hospital: Wallet, ids_by_name: Mapping[str, bytes], patient_list: Mapping[str, Any]
+    node: NodeFolder,
+    hospital: Wallet,
+    ids_by_name: Mapping[str, bytes],
+    patient: bytes,
+    patient_list: Mapping[str, Any],
 ) -> None:
-    from consilium.database import open_database
+    from consilium.database import care_relationships, open_database
     from consilium.gateway.bulk.wards.list_store import PatientListStore
     from consilium.gateway.smart.store import Person, Store
 
@@ -81,6 +88,12 @@ def _store_staff_and_list(
         for name, practitioner in ids_by_name.items():
             Store(database, wall_ms).put_person(Person(name, practitioner, name))
         PatientListStore(database).write("Group", TODAY, patient_list)
+        database.prepare(care_relationships.SCHEMA)
+        with database.write() as transaction:
+            now_ms = wall_ms()
+            care_relationships.note(
+                transaction, patient, TODAY, care_relationships.Care("booking", now_ms), now_ms
+            )
 
 
 def wallet_paths(folder: Path) -> tuple[Path, Path]:

@@ -20,7 +20,7 @@ from consilium.cli.demo.decision_text import describe_decision
 from consilium.cli.demo.tally import DemoFailed
 from consilium.client import wallet as wallets
 from consilium.client.operations.charts import access as reading
-from consilium.client.operations.consent import consent as consenting, treatment
+from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.network.history import AccessLine, accesses_of
 from consilium.client.operations.records import records as recording, writing
 from consilium.client.rpc import RpcClient
@@ -45,7 +45,7 @@ PURPOSE: Final = "TREAT"
 CLOCK_SKEW_MS: Final = 60_000
 """The consent is backdated by this much, because block time may lag behind the local clock."""
 TREATMENT_MS: Final = 29 * DAY_MS
-"""The ledger accepts a treatment relationship of at most 30 days."""
+"""How long the patient lets the three hospitals add to her chart."""
 WALLET_FILE: Final = "ada.wallet"
 PASSPHRASE_FILE: Final = "ada.passphrase"
 PASSPHRASE_BYTES: Final = 16
@@ -89,13 +89,11 @@ class Story:
             owner, self._ada, hospital.identity, self._save_wallet, others=co_custodian_clients
         )
         until_ms = wall_ms() + TREATMENT_MS
-        # The orders let the other two hospitals write. Only a treatment relationship also lets a hospital read.
-        class_map, _, _ = await asyncio.gather(
+        # The orders let the hospitals write. Only her consent lets one read what the others have written.
+        authors = (hospital.identity, *co_custodian_clients)
+        class_map, _ = await asyncio.gather(
             recording.class_map_from(owner, wallet),
-            treatment.attest(hospital, wallet.identity, until_ms, witness=wallet),
-            asyncio.gather(
-                *(writing.order(owner, wallet.identity, author, until_ms) for author in co_custodian_clients)
-            ),
+            asyncio.gather(*(writing.order(owner, wallet.identity, author, until_ms) for author in authors)),
         )
         custodians = self._hospitals[:WITNESS]
         imports = await asyncio.gather(

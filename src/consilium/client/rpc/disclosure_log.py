@@ -27,6 +27,7 @@ TIME_MS_MAX: Final = 2**47
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
 Part = Literal["data", "disclosures", "conditions", "research", "reads", "retained"]
+CareKind = Literal["booking", "visit", "admission", "order", "referral"]
 
 CHART: Final = "chart"
 NAME_LOOKUP: Final = "name"
@@ -126,6 +127,13 @@ class ResearchUse(msgspec.Struct, frozen=True):
     recipient: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")] | None
 
 
+class NamedCare(msgspec.Struct, frozen=True, order=True):
+    """The care that gave a reader a relationship with the patient, and when that care begins or began."""
+
+    kind: CareKind
+    start_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
+
+
 class StaffRead(msgspec.Struct, frozen=True):
     """An institution's report that a staff member read a patient's data, or was refused. It has no proof.
 
@@ -135,6 +143,7 @@ class StaffRead(msgspec.Struct, frozen=True):
         source: CHART, NAME_LOOKUP, an application's name, or another part of the gateway, such as `review`.
         is_general: Whether it opened general records of the chart. A representative sees only such entries.
         reason: What the reader stated in place of a treatment relationship. Only the patient receives it.
+        care: The care that explains the read. It is never stored: the node adds it for those who may see that care.
     """
 
     time_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
@@ -147,6 +156,7 @@ class StaffRead(msgspec.Struct, frozen=True):
     is_automated: bool = False
     is_general: bool = False
     reason: str = ""
+    care: NamedCare | msgspec.UnsetType = msgspec.UNSET
 
 
 class DataItem(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ from consilium.formats.decision_support.chart import Chart
 from consilium.formats.decision_support.rule_files import SEXES, Duration, duration
 from consilium.formats.decision_support.rules import RuleRow, TermIndex
 from consilium.formats.fhir import values
-from consilium.formats.fhir.values import Resource
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.terminology import Concept, Truth
 from consilium.formats.terminology.statuses import is_current, occurred
 
@@ -42,7 +42,7 @@ def overdue_cards(chart: Chart, gap_notes: list[str]) -> Iterator[Card]:
         chart.rules,
         sorted(chart.of_types("Patient"), key=lambda record: not record.is_confirmed),
     )
-    if any(_is_deceased(record.resource) for record in patient_records if record.is_confirmed):
+    if any(is_deceased(record.resource) for record in patient_records if record.is_confirmed):
         return
     patient = next((record for record in patient_records if _day(record.resource.get("birthDate"))), None)
     if patient is None or (birth_date := _day(patient.resource.get("birthDate"))) is None:
@@ -181,7 +181,3 @@ def _day(time: Any) -> date | None:
         return dates.parse(values.text(time)).start.date()
     except ValueError:
         return None
-
-
-def _is_deceased(patient: Resource) -> bool:
-    return patient.get("deceasedBoolean") is True or bool(patient.get("deceasedDateTime"))

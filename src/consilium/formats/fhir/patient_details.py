@@ -21,6 +21,11 @@ def names_of(patient: Mapping[str, Any]) -> list[str]:
     return list(dict.fromkeys(filter(None, full_names)))
 
 
+def is_deceased(patient: Mapping[str, Any]) -> bool:
+    """Return whether a Patient resource reports a death."""
+    return patient.get("deceasedBoolean") is True or bool(patient.get("deceasedDateTime"))
+
+
 def name_of(patient: Mapping[str, Any]) -> str:
     """Return a Patient's current name, or an empty string."""
     return next(iter(names_of(patient)), "")

@@ -68,7 +68,7 @@ from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import actions as desks, chart_status, deaths, filing_choices
+from consilium.gateway.staff import actions as desks, chart_status, deaths, filing_choices, note_categories
 from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.reasons import AccessReasons
 from consilium.gateway.staff.routes import StaffWorkspace
@@ -76,7 +76,7 @@ from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
-from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.classification.institution_table import network_table_of, table_of
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.api import IngestionQueue
@@ -205,9 +205,9 @@ async def serve(
 
     foreign_charts = ForeignCharts(session, clock_ms)
     journal = await asyncio.to_thread(IntakeJournal, hospital.database)
-    reasons = (
-        await asyncio.to_thread(AccessReasons, session, hospital.database) if context.is_strict else None
-    )
+    limits, reasons = LedgerLimits(session), None
+    if context.is_strict or settings.require_reason:
+        reasons = await asyncio.to_thread(AccessReasons, session, hospital.database, limits.linked_accounts)
     charts = OpenCharts(
         context.custodians,
         memory_bytes_max=settings.memory_bytes,
@@ -217,7 +217,6 @@ async def serve(
         require_reason=None if reasons is None else reasons.require,
     )
     database, accountings = hospital.database, AccountingCache()
-    limits = LedgerLimits(session)
     roles = await asyncio.to_thread(StaffRoles, database)
 
     async def assignment_of(practitioner: bytes) -> Assignment:
@@ -343,9 +342,16 @@ async def serve(
         if smart
         else (),
         review.routes() if review else (),
-        chart_status.routes(smart.at_portal, charts, stores.shared_charts, stores.bulk.tables)
+        chart_status.routes(
+            smart.at_portal,
+            charts,
+            stores.shared_charts,
+            stores.bulk.tables,
+            network_table_of(database.config),
+        )
         if smart
         else (),
+        note_categories.routes(smart.at_portal, network_table_of(database.config)) if smart else (),
         patient_search.routes(smart.at_portal) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),
         filing_choices.routes(smart.at_portal, session, database) if smart else (),

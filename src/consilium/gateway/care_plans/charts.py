@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Final, NamedTuple
 
+from consilium.appkit import deaths
 from consilium.appkit.sensitive_terms import is_sensitive_concept
-from consilium.client.operations.consent.death import reported_deaths
 from consilium.formats import dates, strict
 from consilium.formats.care_plans import progress
 from consilium.formats.care_plans.progress import Activity, GoalProgress, Progress
@@ -72,16 +72,23 @@ class PlanCharts:
         request_facts.report(patients=[patient])
         return patient
 
-    async def has_died(self, patient: bytes, linked: Sequence[bytes] = ()) -> bool:
-        """Return whether an attested death has taken effect in any account that is known to be the patient's."""
-        accounts = {patient, *linked, *await self._services.gate.linked_accounts(patient)}
-        return "deceased" in (await reported_deaths(self._services.session, accounts)).values()
+    async def has_died(self, patient: bytes, chart: ReadableChart | None = None) -> bool:
+        """Return whether the patient has died, by any account that is known to be theirs, or by their open chart."""
+        accounts = {
+            patient,
+            *(chart.linked if chart else ()),
+            *await self._services.gate.linked_accounts(patient),
+        }
+        session, database = self._services.session, self._services.database
+        return await deaths.has_died(
+            session, database, accounts, is_in_chart=bool(chart and chart.is_deceased)
+        )
 
     async def open(self, requester: FhirRequester, patient: bytes) -> PatientPlans:
         """Evaluate the plans in a patient's accounts. Raises the errors of `ChartSource.read`."""
         chart = await self._source.read(requester, patient)
         limits = list(chart.gaps) or ([] if chart.has_all_sensitive else [GENERAL_ONLY])
-        if chart.is_deceased or await self.has_died(patient, chart.linked):
+        if await self.has_died(patient, chart):
             return PatientPlans(chart, [], limits, has_died=True)
         plans = await asyncio.to_thread(_evaluate, chart, self.today())
         return PatientPlans(chart, plans, limits, has_died=False)

@@ -92,7 +92,7 @@ class Reminders:
         result: FollowUp | None = follow_up
         delay_ms = min(max(self._session.clock_ms - follow_up.changed_ms, RETRY_MIN_MS), RETRY_MAX_MS)
         try:
-            if await self._charts.has_died(follow_up.patient):  # An attested death can be reversed.
+            if await self._charts.has_died(follow_up.patient):  # A death can be reversed or corrected.
                 delay_ms = CHECK_INTERVAL_DAYS_MAX * DAY_MS
             elif not await self._is_recording(follow_up):
                 result, delay_days = await self._check(follow_up)

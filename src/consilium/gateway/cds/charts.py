@@ -16,6 +16,7 @@ from consilium.database import terminology
 from consilium.formats import dates
 from consilium.formats.decision_support import RESOURCE_TYPES, Card, Chart, ChartRecord, Rules, checks
 from consilium.formats.fhir import values
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.terminology import Tables
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.assembly import ORIGIN
@@ -65,9 +66,7 @@ class ReadableChart:
     def is_deceased(self) -> bool:
         """Whether an institution has recorded the patient's death in this chart or in a linked one."""
         return self.has_linked_death or any(
-            record.is_confirmed
-            and (record.resource.get("deceasedBoolean") or record.resource.get("deceasedDateTime"))
-            for record in self.chart.of_types("Patient")
+            record.is_confirmed and is_deceased(record.resource) for record in self.chart.of_types("Patient")
         )
 
     def declare(self, cards: Sequence[Card]) -> None:

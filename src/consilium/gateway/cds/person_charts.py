@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
+from consilium.appkit import deaths
 from consilium.appkit.person_chart import PersonChart
-from consilium.client.operations.consent.death import reported_deaths
 from consilium.contracts.kernel import classes
 from consilium.gateway.applications.context import Services
 from consilium.gateway.cds.charts import ChartSource, ReadableChart
@@ -46,8 +46,9 @@ async def person_chart_of(
     """Add the person's accounts and vital status, and the limits of the requester's roles, to an open chart."""
     accounts = {patient, *(entry.patient for entry in chart.entries.values())}
     accounts |= await services.gate.linked_accounts(patient)
-    stages = await reported_deaths(services.session, [*accounts, *chart.linked])
-    has_died = chart.is_deceased or "deceased" in stages.values()
+    has_died = await deaths.has_died(
+        services.session, services.database, [*accounts, *chart.linked], is_in_chart=chart.is_deceased
+    )
     has_all_sensitive = chart.has_all_sensitive and all(
         requester.access.may_read(resource_type, [category])
         for resource_type in set(types) - {"Patient"}

@@ -44,6 +44,10 @@ class Settings(Protocol):
         """Whether staff who never had a role or a licence are denied."""
 
     @property
+    def require_reason(self) -> bool:
+        """Whether staff must state a reason for opening a chart, even outside strict mode."""
+
+    @property
     def audit_log_days(self) -> int:
         """The number of days for which the audit log keeps an event."""
 

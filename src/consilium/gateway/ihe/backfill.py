@@ -1,7 +1,7 @@
 """Index the patients whom the import journal knows but the patient index does not.
 
 Earlier releases had no index or fewer terms, and a restore can bring back accounts that are newer than the
-backup's index.
+backup's index. A second pass finds the deaths in the Patient records that earlier releases wrote.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ import structlog
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.session import Session
+from consilium.database import recorded_deaths
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.matching import patient_index
+from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ledger.errors import Refused
@@ -33,6 +36,7 @@ class IndexBackfill:
         self._institution = institution
         self._last_patient_ref = b""
         self._is_done = False
+        self._last_checked_ref: bytes | None = b""
 
     async def run(self) -> None:
         """Continue the pass until it is complete. Raises Refused during an outage, and the next call resumes."""
@@ -44,6 +48,14 @@ class IndexBackfill:
                 await self._index(account)
                 self._last_patient_ref = self._database.patient_ref(account)
             self._is_done = not accounts
+        while self._last_checked_ref is not None:
+            accounts = await self._database.query(
+                self._journal.without_vital_status, self._last_checked_ref, ACCOUNTS_PER_QUERY
+            )
+            for account in accounts:
+                if patient_records := await self._readable_patient_records(account):
+                    await self._database.run(self._note_deaths, account, patient_records)
+            self._last_checked_ref = max(map(self._database.patient_ref, accounts), default=None)
 
     async def is_complete(self) -> bool:
         """Return whether the pass has no account left to index."""
@@ -52,15 +64,26 @@ class IndexBackfill:
         )
 
     async def _index(self, account: bytes) -> None:
+        if patient_records := await self._readable_patient_records(account):
+            await self._database.run(patient_index.add_recorded, self._database, account, patient_records)
+            await self._database.run(self._note_deaths, account, patient_records)
+
+    def _note_deaths(self, account: bytes, patient_records: dict[bytes, bytes]) -> None:
+        """Store which records report a death, unless an import or an erasure has come first."""
+        record_ids = [record_id for record_id, raw in patient_records.items() if is_deceased(parse(raw))]
+        with self._database.write() as transaction:
+            is_admitted = transaction.without_erased(recorded_deaths.PATIENTS, [account])
+            if is_admitted and recorded_deaths.records_of(transaction, account) is None:
+                recorded_deaths.put(transaction, account, record_ids)
+
+    async def _readable_patient_records(self, account: bytes) -> dict[bytes, bytes]:
         try:
-            patient_records = await self._patient_records(account)
+            return await self._patient_records(account)
         except Refused as refusal:
             if is_transient_error(refusal):
                 raise
             _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
-            return
-        if patient_records:
-            await self._database.run(patient_index.add_recorded, self._database, account, patient_records)
+            return {}
 
     async def _patient_records(self, account: bytes) -> dict[bytes, bytes]:
         """Return the content of the institution's newest Patient record by its id, and then that of any others that

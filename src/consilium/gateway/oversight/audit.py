@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime, time, timedelta
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, cast
 
 import msgspec
 import structlog
@@ -20,6 +20,7 @@ from consilium.config.sections import time_zone_of
 from consilium.contracts.access import accounting, emergency
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
+from consilium.gateway.applications.context import RouteContext
 from consilium.gateway.core import request_facts
 from consilium.gateway.oversight import audit_data, audit_export, flag_reviews
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
@@ -102,7 +103,7 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
     first_day, last_day, period = _period(search_filter, status)
     patient = await _patient(context, search_filter.patient)
     utc_days = _whole_utc_days(period)
-    audit_log = await audit_data.load(context.session, status, utc_days, context.settings)
+    audit_log = await _load(context, status, utc_days)
     names, person_query = await known_names(context, status), search_filter.person.strip().casefold()
     digits = "".join(person_query.split())
 
@@ -147,7 +148,7 @@ async def review_flag(context: Context, request: Request) -> dict[str, Any]:
         raise RouteError(Refused("gateway.denied", "another auditor must review a flag about you"), 403)
     status = await context.session.rpc.status()
     period = _period(Filter(new_review.day, new_review.day), status)[2]
-    audit_log = await audit_data.load(context.session, status, period, context.settings)
+    audit_log = await _load(context, status, period)
     flag_key = (new_review.rule, new_review.reader, period.start)
     flag = next((flag for flag in audit_log.flags if (flag.rule, flag.reader, flag.day_ms) == flag_key), None)
     if flag is None:
@@ -180,7 +181,7 @@ async def export_accesses(context: Context, request: Request) -> Response:
     rpc, selection = context.session.rpc, request.value
     status = await rpc.status()
     utc_days = _whole_utc_days(_period(selection, status)[2])
-    audit_log = await audit_data.load(context.session, status, utc_days, context.settings)
+    audit_log = await _load(context, status, utc_days)
     selected_ids = set(selection.entries)
     selected_accesses = [access for access in audit_log.accesses if access.id in selected_ids]
     if len(selected_accesses) < len(selected_ids):
@@ -368,3 +369,10 @@ async def _patient(context: Context, search_text: str) -> str:
         raise RouteError(Refused("gateway.bad_request", message), 422, field="patient")
     request_facts.report_read([account])  # The logs show whom the auditor has searched for.
     return account.hex()
+
+
+async def _load(context: Context, status: Mapping[str, Any], period: range) -> audit_data.AuditData:
+    gate = cast(RouteContext, context).services.gate
+    return await audit_data.load(
+        context.session, status, period, context.settings, context.database, gate.linked_accounts
+    )

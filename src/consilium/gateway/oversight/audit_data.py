@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
 from consilium.client.events import wait_until_visible
@@ -12,6 +12,7 @@ from consilium.client.rpc.local_access_log import LINE_BYTES_MAX, OwnReading
 from consilium.client.rpc.readings import list_reads
 from consilium.client.session import Session
 from consilium.contracts.access import treatment
+from consilium.database import Database, care_relationships
 from consilium.gateway.oversight import accesses
 from consilium.gateway.oversight.accesses import Access
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
@@ -39,7 +40,14 @@ class AuditData(NamedTuple):
     gaps: list[str]
 
 
-async def load(session: Session, status: Mapping[str, Any], period: range, limits: Thresholds) -> AuditData:
+async def load(
+    session: Session,
+    status: Mapping[str, Any],
+    period: range,
+    limits: Thresholds,
+    database: Database,
+    linked_accounts: Callable[[bytes], Awaitable[Collection[bytes]]],
+) -> AuditData:
     """Load the accesses of the audited period and of the baseline period before it. Each has its own size limits, so a
     busy baseline cannot crowd out the audited period.
     """
@@ -75,24 +83,63 @@ async def load(session: Session, status: Mapping[str, Any], period: range, limit
         "baseline": baseline_scan.is_complete and has_all_baseline_reads,
     }
 
-    def analyse() -> AuditData:
+    def list_accesses() -> tuple[list[Access], dict[str, list[OwnReading]], set[str]]:
         visits = [*accesses.visits(baseline_reads), *accesses.visits(period_reads)]
         local_accesses = [accesses.from_visit(visit_reads) for visit_reads in visits]
         # A summary that was opened during an outage is reported later, and belongs to the period of its report.
         reported_ids = {access.id for access in accesses.from_events(period_scan.events)}
-        all_accesses = [*accesses.from_events(events), *local_accesses]
-        flags = find_flags(all_accesses, relationships, period.start, limits)
+        reads = {access.id: visit for access, visit in zip(local_accesses, visits, strict=True)}
+        return [*accesses.from_events(events), *local_accesses], reads, reported_ids
+
+    all_accesses, reads_by_access, reported_ids = await asyncio.to_thread(list_accesses)
+    own_accesses = [
+        access
+        for access in all_accesses
+        if access.institution == session.identity.hex() and access.time_ms >= period.start
+    ]
+    covered_ids = await accesses_in_care(own_accesses, database, linked_accounts)
+
+    def analyse() -> AuditData:
+        flags = find_flags(
+            all_accesses, relationships, period.start, limits, lambda access: access.id in covered_ids
+        )
         period_accesses = [
             access for access in all_accesses if access.time_ms in period or access.id in reported_ids
         ]
         return AuditData(
             sorted(period_accesses, key=lambda access: (access.time_ms, access.id), reverse=True),
             flags,
-            {access.id: visit for access, visit in zip(local_accesses, visits, strict=True)},
+            reads_by_access,
             [name for name, is_complete in completeness.items() if not is_complete],
         )
 
     return await asyncio.to_thread(analyse)
+
+
+async def accesses_in_care(
+    own_accesses: Collection[Access],
+    database: Database,
+    linked_accounts: Callable[[bytes], Awaitable[Collection[bytes]]],
+) -> set[str]:
+    """Return the ids of the accesses by the institution's staff that a care relationship covered at their time."""
+    patients = {bytes.fromhex(access.patient) for access in own_accesses}
+    accounts_by_patient = {patient.hex(): {patient, *await linked_accounts(patient)} for patient in patients}
+
+    def find_covered() -> set[str]:
+        database.prepare(care_relationships.SCHEMA)
+        since_ms = min((access.time_ms for access in own_accesses), default=0)
+        with database.read() as transaction:
+            accounts = patients.union(*accounts_by_patient.values())
+            relationships_by_account = care_relationships.of_patients(transaction, accounts, since_ms)
+        return {
+            access.id
+            for access in own_accesses
+            for account in accounts_by_patient[access.patient]
+            for relationship in relationships_by_account[account]
+            if relationship.covers(bytes.fromhex(access.reader), access.time_ms)
+        }
+
+    return await database.query(find_covered)
 
 
 async def _local_reads(rpc: RpcClient, period: range) -> tuple[list[OwnReading], bool]:

@@ -5,7 +5,7 @@ A flag is a reason for an auditor to investigate. It does not prove misuse.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from statistics import median
 from typing import Annotated, Final, Literal
 
@@ -67,11 +67,16 @@ def opens_chart(access: Access) -> bool:
 
 
 def find_flags(
-    accesses: Iterable[Access], relationships: Iterable[Relationship], from_ms: int, limits: Thresholds
+    accesses: Iterable[Access],
+    relationships: Iterable[Relationship],
+    from_ms: int,
+    limits: Thresholds,
+    is_in_care: Callable[[Access], bool] = lambda access: False,
 ) -> list[Flag]:
     """Return the flags of the days from `from_ms` on, newest first, and add each rule to the accesses that met it.
 
-    `accesses` and `relationships` must reach BASELINE_DAYS further back.
+    `accesses` and `relationships` must reach BASELINE_DAYS further back. `is_in_care` says whether a care
+    relationship from the institution's daily work covers an access.
     """
     days_by_reader: dict[str, dict[int, list[Access]]] = {}
     for access in accesses:
@@ -84,6 +89,10 @@ def find_flags(
         relationships_by_pair.setdefault(
             (relationship.patient.hex(), relationship.institution.hex()), []
         ).append(relationship)
+
+    def is_related(access: Access) -> bool:
+        return _is_treating(access, relationships_by_pair) or is_in_care(access)
+
     flags: list[Flag] = []
     for accesses_by_day in days_by_reader.values():
         chart_counts = {
@@ -97,14 +106,14 @@ def find_flags(
                     for earlier_day in range(day - BASELINE_DAYS, day)
                     if chart_counts.get(earlier_day)
                 ]
-                flags += _flags_of_day(day_accesses, baseline_counts, relationships_by_pair, limits)
+                flags += _flags_of_day(day_accesses, baseline_counts, is_related, limits)
     return sorted(flags, key=lambda flag: (-flag.day_ms, -flag.count, flag.reader, flag.rule))
 
 
 def _flags_of_day(
     accesses: Sequence[Access],
     baseline_counts: Sequence[int],
-    relationships_by_pair: Mapping[tuple[str, str], Sequence[Relationship]],
+    is_related: Callable[[Access], bool],
     limits: Thresholds,
 ) -> Iterable[Flag]:
     chart_accesses = [access for access in accesses if opens_chart(access)]
@@ -115,9 +124,7 @@ def _flags_of_day(
     is_high_volume = chart_count >= limits.charts_min and chart_count > limits.charts_factor * (
         usual_count or 0
     )
-    unrelated_accesses = [
-        access for access in chart_accesses if not _is_treating(access, relationships_by_pair)
-    ]
+    unrelated_accesses = [access for access in chart_accesses if not is_related(access)]
     denied_accesses = [access for access in accesses if not access.allowed]
     rule_matches: list[tuple[Rule, Sequence[Access], int]] = [
         ("volume", chart_accesses if is_high_volume else [], chart_count),

@@ -9,17 +9,15 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Annotated, Any, Final
 
 import msgspec
 from aiohttp import web
 
-from consilium.client.certified_state import judge_all
+from consilium.appkit import deaths
 from consilium.client.rpc.disclosure_log import NAME_LOOKUP
 from consilium.client.session import Session
-from consilium.contracts.people.vital_status import has_died
-from consilium.formats.fhir.patient_details import name_of, names_of, phones_of
+from consilium.formats.fhir.patient_details import is_deceased, name_of, names_of, phones_of
 from consilium.formats.fhir.values import parts, text
 from consilium.formats.text_search import folded
 from consilium.gateway.charts.chart import Entry
@@ -130,9 +128,7 @@ class StaffPatientSearch:
     async def _people(self, matches: Mapping[bytes, Sequence[Mapping[str, Any]]]) -> list[FoundPatient]:
         """Describe each group of linked accounts as one person, under the account that matches best."""
         groups = await self._linked_groups(list(matches), _possible_duplicates(matches))
-        now_ms = self._institution.clock_ms
-        rules = [partial(has_died, patient=account, time_ms=now_ms) for account in matches]
-        deaths = dict(zip(matches, await judge_all(self._institution.rpc.states, rules), strict=True))
+        death_stages = await deaths.stages(self._institution, self._directory.database, matches)
         people = []
         for accounts in groups:
             resources = [resource for account in accounts for resource in matches[account]]
@@ -146,7 +142,7 @@ class StaffPatientSearch:
                 sex=_first_value(resources, "gender"),
                 numbers=list(dict.fromkeys(numbers)),
                 phones=list(dict.fromkeys(phone for resource in resources for phone in phones_of(resource))),
-                deceased=any(deaths[account] for account in accounts) or any(map(_is_deceased, resources)),
+                deceased="deceased" in map(death_stages.get, accounts) or any(map(is_deceased, resources)),
                 linked=[account.hex() for account in accounts[1:]],
             )
             people.append(person_found)
@@ -220,7 +216,3 @@ def _possible_duplicates(matches: Mapping[bytes, Sequence[Mapping[str, Any]]]) -
 
 def _first_value(patients: Sequence[Mapping[str, Any]], element: str) -> str:
     return next((text(patient[element]) for patient in patients if element in patient), "")
-
-
-def _is_deceased(patient: Mapping[str, Any]) -> bool:
-    return patient.get("deceasedBoolean") is True or "deceasedDateTime" in patient

@@ -2,14 +2,15 @@
 
 A stated reason is stored under the patient's key, so it holds at all gateways of the institution and an erasure
 destroys it. The patient's access log shows it with every read that depends on it. An emergency that the reader has
-declared counts as a treatment relationship.
+declared counts as a treatment relationship, and so does the care that the institution's daily work has recorded
+(`database.care_relationships`).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 from urllib.parse import unquote
@@ -19,7 +20,7 @@ from consilium.client.session import Session
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE, glasses_between
 from consilium.contracts.access.treatment import relationships_between
 from consilium.contracts.kernel.purposes import covers
-from consilium.database import Database
+from consilium.database import Database, care_relationships
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import REASON_CHARS_MAX, REASON_HEADER
 from consilium.gateway.core.requester import FhirRequester, is_foreign
@@ -43,9 +44,19 @@ class _Relationship(NamedTuple):
 
 
 class AccessReasons:
-    """Checks why a staff member opens a chart. The constructor blocks."""
+    """Checks why a staff member opens a chart. The constructor blocks.
 
-    def __init__(self, institution: Session, database: Database) -> None:
+    `linked_accounts` returns the same person's other accounts, whose care counts too.
+    """
+
+    def __init__(
+        self,
+        institution: Session,
+        database: Database,
+        linked_accounts: Callable[[bytes], Awaitable[Collection[bytes]]] | None = None,
+    ) -> None:
+        database.prepare(care_relationships.SCHEMA)
+        self._linked_accounts = linked_accounts
         self._institution = institution
         self._database = database
         self._store = DraftStore(database, "reason", LIMITS, lambda: institution.clock_ms / 1_000)
@@ -66,7 +77,9 @@ class AccessReasons:
             return
         reader = requester.session.identity
         stated_reason = parse_reason(requester.stated_reason) if requester.stated_reason else ""
-        if not stated_reason and await self._is_treating(reader, patient):
+        if not stated_reason and (
+            await self._is_caring(reader, patient) or await self._is_treating(reader, patient)
+        ):
             return
         stored_reason = (await self._database.query(self._store.find, reader, patient.hex()) or b"").decode()
         if not (reason := stated_reason or stored_reason):
@@ -86,6 +99,29 @@ class AccessReasons:
         for start in range(0, len(patients), CHECKS_AT_ONCE):
             batch = patients[start : start + CHECKS_AT_ONCE]
             await asyncio.gather(*(self.require(requester, patient) for patient in batch))
+
+    async def _is_caring(self, reader: bytes, patient: bytes) -> bool:
+        """Return whether a care relationship covers the reader. During an outage, only this account's care counts."""
+        if await self._database.query(self._is_covered, reader, [patient]):
+            return True
+        try:
+            async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+                accounts = await self._linked_accounts(patient) if self._linked_accounts else ()
+        except (Refused, TimeoutError) as error:
+            if isinstance(error, Refused) and not is_node_error(error):
+                raise
+            return False
+        return bool(accounts) and await self._database.query(self._is_covered, reader, accounts)
+
+    def _is_covered(self, reader: bytes, accounts: Collection[bytes]) -> bool:
+        now_ms = self._institution.clock_ms
+        with self._database.read() as transaction:
+            relationships_by_account = care_relationships.of_patients(transaction, accounts, now_ms)
+        return any(
+            relationship.covers(reader, now_ms)
+            for relationships in relationships_by_account.values()
+            for relationship in relationships
+        )
 
     async def _is_treating(self, reader: bytes, patient: bytes) -> bool:
         """Return whether a treatment relationship covers the reader. During an outage, the last result applies."""

@@ -11,9 +11,18 @@ from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
-from consilium.database import Database, DatabaseTransaction, PatientRef, filings
+from consilium.database import (
+    Database,
+    DatabaseTransaction,
+    PatientRef,
+    care_plans,
+    care_relationships,
+    filings,
+    recorded_deaths,
+)
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
+from consilium.ingest import care_events
 from consilium.ingest.matching import chart_summaries
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
@@ -129,8 +138,14 @@ class IntakeJournal:
 
     def __init__(self, database: Database, fence: Fence | None = None, *, is_prepared: bool = False) -> None:
         if not is_prepared:
-            database.prepare(SCHEMA)
-            database.prepare(filings.SCHEMA)
+            for schema in (
+                SCHEMA,
+                filings.SCHEMA,
+                care_plans.SCHEMA,
+                care_relationships.SCHEMA,
+                recorded_deaths.SCHEMA,
+            ):
+                database.prepare(schema)
         self.database = database
         self._fence: Fence = fence or (lambda transaction, patient: None)
 
@@ -180,6 +195,12 @@ class IntakeJournal:
         starting after `after`.
         """
         return self._accounts(unindexed_query(self.database, after, limit))
+
+    def without_vital_status(self, after: bytes, limit: int) -> list[bytes]:
+        """Return accounts like `unindexed`, but those whose Patient records were never checked for a death."""
+        is_checked = sa.exists().where(recorded_deaths.PATIENTS.c.patient == ACCOUNTS.c.patient)
+        query = ACCOUNTS.select().where(ACCOUNTS.c.patient > after, ~is_checked)
+        return self._accounts(query.order_by(ACCOUNTS.c.patient).limit(limit))
 
     def accounts(self) -> list[bytes]:
         """Return every account for which the institution has imported records."""
@@ -292,6 +313,15 @@ class IntakeJournal:
         with self.database.write() as transaction:
             self._fence(transaction, self.database.patient_ref(identity))
             filings.note(transaction, identity, types, now_ms)
+
+    def note_care(
+        self, identity: bytes, versions: Sequence[care_events.Version], creator: bytes, now_ms: int
+    ) -> None:
+        """Durably store what new records say about a patient's care and death."""
+        with self.database.write() as transaction:
+            self._fence(transaction, self.database.patient_ref(identity))
+            is_new_chart = not self.has_records(identity)
+            care_events.note(transaction, identity, versions, creator, now_ms, is_new_chart=is_new_chart)
 
     def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""

@@ -230,6 +230,7 @@ class QueueRecorder:
             earlier_attempt.bundle,
             b"" if attempt == _AFRESH else digest,
             attempt == _FIRST and sum(len(change.raw or b"") for change in changes) <= SMALL_BYTES,
+            writer=part.recorder,
         )
         was_set_up = identity in self._class_maps
         try:

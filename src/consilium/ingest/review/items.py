@@ -22,7 +22,17 @@ NOT_RECORDED: Final = "not-recorded"
 """The content is invalid, or the ledger rejected it."""
 CORRECTION_REQUEST: Final = "correction-request"
 """A patient or a guardian asks the institution to correct one of its records."""
-KINDS: Final = (IDENTITY_CONFLICT, MERGE, UNKNOWN_CONTENT, PARTLY_CONVERTED, NOT_RECORDED, CORRECTION_REQUEST)
+DEATH_CONFLICT: Final = "death-conflict"
+"""Staff have checked in a patient who is recorded as dead."""
+KINDS: Final = (
+    IDENTITY_CONFLICT,
+    MERGE,
+    UNKNOWN_CONTENT,
+    PARTLY_CONVERTED,
+    NOT_RECORDED,
+    CORRECTION_REQUEST,
+    DEATH_CONFLICT,
+)
 
 # An original's format selects the code that replays it.
 HL7V2: Final = "hl7v2"

@@ -8,6 +8,7 @@ import pytest
 
 from consilium.client.operations.consent import emergency, treatment
 from consilium.client.operations.network import credentials
+from consilium.database import care_relationships
 from consilium.gateway.audit.events import EXPORT, Activity
 from consilium.gateway.audit.reads import activity_reads, request_reads
 from consilium.gateway.audit.requests import AuditedRequest, audit_events, without_query
@@ -183,3 +184,23 @@ async def test_emergencies_and_software_wait_for_neither_the_node_nor_the_databa
 def test_a_malformed_reason_is_rejected(header):
     with pytest.raises(Refused, match="Access-Reason: expected 3 to 200"):
         reasons.parse_reason(header)
+
+
+async def test_care_in_a_linked_account_replaces_the_reason_but_not_the_consent(care, database):
+    await record(care, care.petra)
+    patient, linked_account, requester = care.petra.identity, b"l" * 16, staff_member(care.south)
+
+    async def linked_accounts(account):
+        return {linked_account}
+
+    require_reason = reasons.AccessReasons(care.south, database, linked_accounts).require
+    charts = OpenCharts([care.rpc], clock_ms=care.node.clock.now_ms, require_reason=require_reason)
+    with pytest.raises(Refused, match=NEEDS_REASON):
+        await charts.open(requester, patient)
+    with database.write() as transaction:
+        now_ms = care.south.clock_ms
+        care_relationships.note(
+            transaction, linked_account, "visit", care_relationships.Care("visit", now_ms), now_ms
+        )
+    with pytest.raises(Refused, match=r"gateway\.denied"):
+        await charts.open(requester, patient)

@@ -25,6 +25,7 @@ export default {
   "queue.kind.unknown-content": "Unbekannter Inhalt",
   "queue.kind.partly-converted": "Teilweise übernommen",
   "queue.kind.not-recorded": "Nicht gespeichert",
+  "queue.kind.death-conflict": "Angemeldet, obwohl als verstorben erfasst",
   "queue.kind.correction-request": "Antrag auf Berichtigung",
   "queue.request": "Was laut Antrag falsch ist",
   "queue.answer": "Ihre Antwort an die antragstellende Person",

@@ -25,6 +25,7 @@ export default {
   "queue.kind.unknown-content": "Unknown content",
   "queue.kind.partly-converted": "Partly converted",
   "queue.kind.not-recorded": "Not recorded",
+  "queue.kind.death-conflict": "Checked in although recorded as dead",
   "queue.kind.correction-request": "Correction request",
   "queue.request": "What the patient says is wrong",
   "queue.answer": "Your answer to the patient",

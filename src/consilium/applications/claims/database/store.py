@@ -91,6 +91,11 @@ class ClaimsDatabase:
         self._deferred_writes: list[Write] = []
         self._pending_batch: asyncio.Future[None] | None = None
 
+    @property
+    def connection(self) -> Database:
+        """The open database that holds the store."""
+        return self._database
+
     async def __aenter__(self) -> ClaimsDatabase:
         """Open the store, and import an earlier release's file.
 

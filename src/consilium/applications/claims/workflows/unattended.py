@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from consilium.appkit import deaths
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import ANSWERED, ENTRIES_MAX, Claim
 from consilium.applications.claims.database.store import KnownClaim, KnownCover
@@ -30,7 +31,7 @@ from consilium.applications.claims.model.unattended import (
 )
 from consilium.applications.claims.workflows.billing import units_used
 from consilium.applications.claims.workflows.payer import Account, AmountDue, PayerService
-from consilium.client import in_parts, is_erased, reported_deaths
+from consilium.client import in_parts, is_erased
 from consilium.formats import bounded
 from consilium.ledger.api import Refused
 
@@ -146,7 +147,11 @@ class UnattendedPayer:
             return reason
         days = {day for line in bill.lines if (day := day_of(bill, line)) is not None}
         plan, last_plan = [await self._payer.plans.on(cover.text.plan, day) for day in (min(days), max(days))]
-        if plan is None or plan != last_plan or await reported_deaths(self._session, [cover.text.person]):
+        if (
+            plan is None
+            or plan != last_plan
+            or await deaths.stages(self._session, self._database.connection, [cover.text.person])
+        ):
             return reasons.REVIEW
         if bill.use == "claim" and not _is_authorised(
             plan, claim, state, await self._database.on_cover(claim.look)

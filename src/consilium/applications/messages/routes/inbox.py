@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from consilium.appkit import Context, Request, Response, RouteError
+from consilium.appkit import Context, Request, Response, RouteError, deaths
 from consilium.applications.messages.database import files, teams, threads
 from consilium.applications.messages.errors import CHANGED, NOT_REGISTERED, UNKNOWN_TEAM, UNKNOWN_THREAD
 from consilium.applications.messages.formats import filing
@@ -22,7 +22,6 @@ from consilium.applications.messages.routes.access import (
     store_of,
     writer_of,
 )
-from consilium.client import reported_deaths
 from consilium.database import DatabaseTransaction
 
 THREADS_LISTED_MAX: Final = 500
@@ -55,7 +54,7 @@ async def search(context: Context, request: Request) -> Response:
     patient_threads = await store_of(context).run(
         lambda transaction: threads.of_patient(transaction, patient)
     )
-    death = (await reported_deaths(context.session, [patient])).get(patient)
+    death = (await deaths.stages(context.session, context.database, [patient])).get(patient)
     rows = [
         views.Row(thread, name, caller_teams[thread.team].name, death)
         for thread in patient_threads
@@ -72,7 +71,7 @@ async def read(context: Context, request: Request) -> Response:
     thread, team = await open_thread(context, request.path["id"])
     patient, store = bytes.fromhex(thread.patient), store_of(context)
     messages = await _messages(context, thread, thread.count)
-    death = (await reported_deaths(context.session, [patient])).get(patient)
+    death = (await deaths.stages(context.session, context.database, [patient])).get(patient)
     row = views.Row(thread, await _visible_patient_name(context, patient), team.name, death)
     categories = await _required_categories(context, thread, messages)
     teams_by_id = await store.run(teams.by_id)
@@ -207,10 +206,13 @@ async def _visible_rows(
         {bytes.fromhex(thread.patient) for thread in candidate_threads}, completely=True
     )
     names_by_patient = await context.names(visible_patients)
-    deaths = await reported_deaths(context.session, visible_patients)
+    death_stages = await deaths.stages(context.session, context.database, visible_patients)
     return [
         views.Row(
-            thread, names_by_patient.get(patient, ""), caller_teams[thread.team].name, deaths.get(patient)
+            thread,
+            names_by_patient.get(patient, ""),
+            caller_teams[thread.team].name,
+            death_stages.get(patient),
         )
         for thread in candidate_threads
         if (patient := bytes.fromhex(thread.patient)) in visible_patients

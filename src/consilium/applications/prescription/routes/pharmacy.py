@@ -14,7 +14,7 @@ from decimal import Decimal
 from itertools import chain, repeat
 from typing import Final, get_args
 
-from consilium.appkit import Context, Request, Response, terminology_of
+from consilium.appkit import Context, Request, Response, deaths, terminology_of
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import GIVEN_ALREADY
@@ -35,7 +35,6 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     portal_dispensing_point,
 )
 from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
-from consilium.client import reported_deaths
 from consilium.formats import encode_document, strict
 from consilium.ledger.api import Refused
 
@@ -210,7 +209,7 @@ async def _respond(
     if status.text is None:
         return Response(messages.bundle([messages.bare_task(status, time_ms)]))
     account = account_of(status.text.prescription.patient)
-    if account is not None and await reported_deaths(dispensing_point.session, [account]):
+    if account is not None and await deaths.stages(context.session, context.database, [account]):
         strict.note("This patient has been reported as having died. Ask the prescriber before you dispense.")
     return Response(messages.whole_prescription(status, time_ms), patients=[account] if account else [])
 

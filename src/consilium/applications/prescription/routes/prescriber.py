@@ -21,6 +21,7 @@ from consilium.appkit import (
     Request,
     Response,
     RouteError,
+    deaths,
     filing,
     hooks,
     sensitivity,
@@ -50,7 +51,7 @@ from consilium.applications.prescription.workflows.dispensing_point import (
 from consilium.applications.prescription.workflows.draft_versions import Relation, relation
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
 from consilium.applications.prescription.workflows.strict_checks import require_prescribable
-from consilium.client import IDENTITY_SYSTEM, reported_deaths, require_not_erased, texts
+from consilium.client import IDENTITY_SYSTEM, require_not_erased, texts
 from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction
 from consilium.formats import encode_document, strict
@@ -477,7 +478,7 @@ async def _patient_account(context: Context, prescription: Prescription, is_for_
     account = await find_account(context, prescription.patient, are_own_ids=True)
     if account is not None:
         await require_not_erased(context.session, account)
-        if (await reported_deaths(context.session, [account])).get(account) == "deceased":
+        if await deaths.has_died(context.session, context.database, [account]):
             raise messages.invalid("request", "is for a patient who is recorded as deceased", 422)
     elif is_for_chart:
         raise messages.invalid(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from consilium.appkit import Act, Desk, terminology_of
+from consilium.appkit import Act, Desk, deaths, terminology_of
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.client.submission import Keep
@@ -32,7 +32,6 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     portal_dispensing_point,
 )
 from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
-from consilium.client import reported_deaths
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
@@ -317,5 +316,6 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
         is_ready=patient_order is not None and patient_order.state == "ready",
         ordered_ms=patient_order.sent_ms if patient_order and allergies is not None else None,
         allergies=allergies,
-        is_death_reported=account is not None and bool(await reported_deaths(desk.session, [account])),
+        is_death_reported=account is not None
+        and bool(await deaths.stages(desk.session, desk.database, [account])),
     )

@@ -13,7 +13,7 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, Request, Response, RouteError, managed_session
+from consilium.appkit import Context, JobContext, Request, Response, RouteError, deaths, managed_session
 from consilium.applications.recovery import client, contract, database as store
 from consilium.applications.recovery.database import Invitation
 from consilium.applications.recovery.errors import (
@@ -31,7 +31,6 @@ from consilium.client import CertifiedState, Session, events_of, handover, is_er
 from consilium.contracts.api import (
     DAY_MS,
     compartments_of,
-    has_died,
     identity,
     representation,
     takeover_digest,
@@ -169,8 +168,13 @@ async def require_independent_adult(context: Context, patient: bytes, born: date
     now_ms = max(await session.tip_ms(), session.clock_ms)
     if await is_erased(session, patient):
         raise NO_PATIENT()
-    if await CertifiedState(session.rpc).judge(lambda state: has_died(state, patient, now_ms)):
-        raise RouteError(Refused("death.in_effect", patient.hex()), 409)
+    if await deaths.has_died(session, context.database, [patient]):
+        raise RouteError(
+            Refused(
+                "death.in_effect", f"the ledger or this institution records the death of {patient.hex()}"
+            ),
+            409,
+        )
     if latest_term_end_ms(born.isoformat(), context.settings.age_of_majority, now_ms) is not None:
         raise NEEDS_RECEPTION("the patient is a minor")
     if representation.current(await account_of(session, patient), representation.GUARDIAN, now_ms):

@@ -6,10 +6,12 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.appkit import idempotency_table
+from consilium.appkit import deaths, idempotency_table
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
-SCHEMA: Final = StoreSchema("rewards", legacy="consilium.applications.rewards.database.legacy")
+SCHEMA: Final = StoreSchema(
+    "rewards", legacy="consilium.applications.rewards.database.legacy", after=(deaths.STORE,)
+)
 idempotency_table.declare(SCHEMA)
 OFFERS: Final = SCHEMA.table(
     "offers",

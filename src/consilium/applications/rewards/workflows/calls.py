@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consilium.appkit import PatientCall, PatientRequest
+from consilium.appkit import PatientCall, PatientRequest, deaths
 from consilium.applications.rewards.database import goals as store
 from consilium.applications.rewards.errors import CHOICE_CHANGED, NOT_OFFERED
 from consilium.applications.rewards.model.goals import (
@@ -31,7 +31,7 @@ def status(transaction: DatabaseTransaction, request: PatientRequest) -> GoalSta
     """Return the offered goals, and the patient's choice and results. After the patient's death, there are none."""
     if request.signer != request.patient:
         raise Refused("representation.not_the_patient", request.patient.hex())
-    if request.death_ms is not None and request.death_ms <= request.time_ms:
+    if deaths.has_died_in_call(transaction, request):
         return GoalStatus()
     offer = store.get_offer(transaction) if request.is_registered else Offer()
     if (participant := store.get(transaction, request.patient)) is None:

@@ -8,7 +8,7 @@ from typing import Final
 
 from consilium.appkit import sensitive_terms
 from consilium.applications.trials.model.eligibility import Age, Criteria, Group, Limits
-from consilium.formats import Resource, age_in_years, dates, terminology
+from consilium.formats import Resource, age_in_years, dates, is_deceased, terminology
 
 _DIAGNOSES: Final = ("Condition",)
 
@@ -24,10 +24,7 @@ def screen(
     is unknown unless the chart meets it.
     """
     patient_resources = [resource for resource in chart if resource.get("resourceType") == "Patient"]
-    if any(
-        patient.get("deceasedBoolean") is True or patient.get("deceasedDateTime")
-        for patient in patient_resources
-    ):
+    if any(map(is_deceased, patient_resources)):
         return Truth.NO, []
     criterion_results = [
         (f"who.{criterion_name}", truth)

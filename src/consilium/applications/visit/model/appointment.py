@@ -55,6 +55,7 @@ class Appointment(msgspec.Struct, frozen=True, kw_only=True):
         id: The id of both FHIR resources. It stays the same if the appointment moves to another slot.
         visit: The id of the visit that holds the slot on the ledger. A walk-in has no slot, and its id is random.
         booked_by: The patient or representative who booked, or None if staff booked or checked the patient in.
+        arranged_by: The staff member who last booked or checked the patient in. That gives them no care relationship.
         choice: What was requested. Only `service` comes from the clinic's own listing.
         token: The booking code of a staff booking, which the patient fetches in the portal.
         replaces: The visit whose appointment a pending one takes over.
@@ -87,6 +88,7 @@ class Appointment(msgspec.Struct, frozen=True, kw_only=True):
     diagnoses: tuple[Code, ...] = ()
     performed_service: Code | None = None
     encounter: str = ""
+    arranged_by: bytes | None = None
 
     @property
     def title(self) -> str:

@@ -12,6 +12,7 @@ import "consilium-web/portal/parts/refusal.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import type { Shift } from "consilium-web/portal/shift/shift.js";
 import "./attending.js";
+import { postCheckIn } from "./check-in.ts";
 import { canCheckIn, type Choices, type Entry, kindOf, nameOf, statusTag, startOf } from "./entries.ts";
 import { conditionsOf, outcomeForm } from "./outcome.ts";
 
@@ -59,7 +60,8 @@ class AppointmentView extends Part {
   }
 
   async #post(step: string, body: object | undefined, key: string, confirmation: string): Promise<void> {
-    await this.#api.post(`appointments/${this.entry.id}/${step}`, body, key);
+    const path = `appointments/${this.entry.id}/${step}`;
+    await (step === "check-in" ? postCheckIn(this.#api, path, body ?? {}, key) : this.#api.post(path, body, key));
     await this.changed(confirmation);
   }
 

@@ -5,6 +5,7 @@ import { requestPanel } from "consilium-web/portal/chart/open-chart.ts";
 import { actionButton, backLink, isoDay, t, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { remember, remembered } from "consilium-web/portal/work/chart-source.js";
 import "./appointment.ts";
+import { postCheckIn } from "./check-in.ts";
 import { canCheckIn, type Entry, kindOf, loadEntries, nameOf, startOf, statusOf, statusTag } from "./entries.ts";
 import { zone } from "./times.js";
 import "./walk-in.ts";
@@ -102,7 +103,8 @@ class Appointments extends WorkPage {
     const button = (step: string, label: string, confirmation: string, body?: object): unknown => actionButton({
       label, subject: nameOf(entry),
       run: async (key) => {
-        await this.api.post(`appointments/${entry.id}/${step}`, body, key);
+        const path = `appointments/${entry.id}/${step}`;
+        await (step === "check-in" ? postCheckIn(this.api, path, body ?? {}, key) : this.api.post(path, body, key));
         await this.refresh(confirmation);
       },
     });

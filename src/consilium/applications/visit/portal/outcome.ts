@@ -27,7 +27,7 @@ export interface OutcomeOptions {
   /** The selections, "diagnosis" and "service", for which the clinician has chosen to type a code. */
   typedCodes: string[];
   typeCodes(names: string[]): void;
-  submit(outcome: { diagnoses: Code[]; service: Code; is_self_paid: boolean }, key: string): Promise<void>;
+  submit(outcome: { diagnoses: Code[]; service?: Code; is_self_paid: boolean }, key: string): Promise<void>;
 }
 
 const keyOf = ({ system, code }: Code): string => `${system}|${code}`;
@@ -70,7 +70,9 @@ export function outcomeForm({ entry, choices, conditions, typedCodes, typeCodes,
       { type: "select", name: "diagnosis", label: t("outcome.diagnosis"), choices: [...choicesOf(diagnoses), other], value: principal },
       ...(typedCodes.includes("diagnosis") ? typedFields("diagnosis", DIAGNOSIS_SYSTEMS) : []),
       ...(diagnoses.size ? [furtherField] : []),
-      { type: "select", name: "service", label: t("outcome.service"), choices: [...choicesOf(services), other], value: entry.billing_code ? keyOf(entry.billing_code) : "" },
+      { type: "select", name: "service", label: t("outcome.service"), optional: true,
+        validate: (values) => (values.text("service") || values.text("payment") === "self" ? undefined : t("outcome.needsService")),
+        choices: [...choicesOf(services), other], value: entry.billing_code ? keyOf(entry.billing_code) : "" },
       ...(typedCodes.includes("service") ? typedFields("service", SERVICE_SYSTEMS) : []),
       { type: "radios", name: "payment", label: t("outcome.payment"), value: entry.is_self_paid ? "self" : "insured",
         choices: [{ value: "insured", label: t("outcome.insured") }, { value: "self", label: t("outcome.selfPaid") }] },
@@ -80,7 +82,7 @@ export function outcomeForm({ entry, choices, conditions, typedCodes, typeCodes,
     submit: async (values, key) => {
       await submit({
         diagnoses: [chosen(values, "diagnosis", diagnoses), ...values.list("further").flatMap((code) => diagnoses.get(code) ?? [])],
-        service: chosen(values, "service", services),
+        service: values.text("service") ? chosen(values, "service", services) : undefined,
         is_self_paid: values.text("payment") === "self",
       }, key);
       typeCodes([]);

@@ -3,6 +3,7 @@
 import { Api, type Field, form, type FormValues, t } from "consilium-web/portal/parts/kit.ts";
 import { Page } from "consilium-web/portal/parts/page.js";
 import type { Shift } from "consilium-web/portal/shift/shift.js";
+import { postCheckIn } from "./check-in.ts";
 import type { Choices, Entry, Service } from "./entries.ts";
 
 class WalkIn extends Page {
@@ -36,7 +37,7 @@ class WalkIn extends Page {
 
   async #checkIn(values: FormValues, key: string): Promise<void> {
     const service = values.text("service") ? this.#services[Number(values.text("service"))] : undefined;
-    await this.checkedIn(await new Api(this.shift, "visit").post<Entry>("walk-ins", {
+    await this.checkedIn(await postCheckIn(new Api(this.shift, "visit"), "walk-ins", {
       patient: `Patient/${this.account ?? values.text("patient")}`, clinician: service?.clinician, service: service?.id,
       location: service?.place.slice(0, 200), reason: values.text("reason"), is_self_paid: values.checked("selfPaid"),
     }, key));

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
-from consilium.appkit import Context, Request, Response, Route, RouteError, hooks
+from consilium.appkit import Context, Request, Response, Route, RouteError, deaths, hooks
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import BookingToken, ListedOffer
 from consilium.applications.visit.errors import BAD_APPOINTMENT, DENIED
@@ -16,7 +16,7 @@ from consilium.applications.visit.model.appointment import Appointment, Code, Id
 from consilium.applications.visit.model.booking_note import REASON_CHARS_MAX, Choice, Line
 from consilium.applications.visit.workflows import appointments, encounters, worklist
 from consilium.applications.visit.workflows.worklist import Entry, Query, Worklist
-from consilium.client import reported_deaths, require_not_erased
+from consilium.client import require_not_erased
 from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import Json, dates, secret_codes
 
@@ -78,7 +78,10 @@ class NewAppointment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class WalkIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A patient who has come without a booking. A `service` from `GET choices` needs its `clinician`."""
+    """A patient who has come without a booking. A `service` from `GET choices` needs its `clinician`.
+
+    `is_confirmed_alive` is as for `CheckIn`.
+    """
 
     patient: Line
     clinician: Id | None = None
@@ -87,16 +90,24 @@ class WalkIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)] = ""
     is_self_paid: bool = False
     chart: bool = True
+    is_confirmed_alive: bool = False
 
 
 class CheckIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A check-in at the desk. It needs a `patient` if the appointment is not linked to a chart."""
+    """A check-in at the desk. It needs a `patient` if the appointment is not linked to a chart.
+
+    `is_confirmed_alive` checks in a patient who is recorded as dead, and opens a review item.
+    """
 
     patient: Line = ""
+    is_confirmed_alive: bool = False
 
 
 class Outcome(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The outcome of an Encounter, with the principal diagnosis first. The other fields default to the booking's."""
+    """The outcome of an Encounter, with the principal diagnosis first. The other fields default to the booking's.
+
+    A self-paid visit needs no `service`.
+    """
 
     diagnoses: Annotated[list[Code], msgspec.Meta(min_length=1, max_length=DIAGNOSES_MAX)]
     service: Code | None = None
@@ -202,17 +213,16 @@ async def check_in(context: Context, request: Request) -> Response:
         raise contract.CLOSED("the walk-in was entered in error; check the patient in as a new walk-in")
     if not request.value.patient and (appointment is None or appointment.status == "entered-in-error"):
         raise _invalid("patient", "choose the patient whose appointment this is")
-    patient = await require_patient(
-        context, request.value.patient or (appointment.patient.hex() if appointment else "")
-    )
+    reference = request.value.patient or (appointment.patient.hex() if appointment else "")
+    patient = await _find_patient(context, reference)
     if appointment is None or appointment.status == "entered-in-error":
         appointment = await _link(context, visit_id, patient, appointment)
     if session.clock_ms < appointment.start_ms - DAY_MS:
         raise BAD_APPOINTMENT("the appointment is more than a day away; move it to today first")
     services = await appointments.listed_services(session)
-    await encounters.check_in(
-        context.database, replace(appointment, patient=patient), services, session.clock_ms
-    )
+    await _require_alive(context, patient, visit_id if request.value.is_confirmed_alive else None)
+    arrival = replace(appointment, patient=patient, arranged_by=context.caller.person)
+    await encounters.check_in(context.database, arrival, services, session.clock_ms)
     (arrived,) = await appointments.refresh(session, context.database, [visit_id])
     return await _response(context, arrived)
 
@@ -220,7 +230,7 @@ async def check_in(context: Context, request: Request) -> Response:
 async def walk_in(context: Context, request: Request) -> Response:
     """Open an Encounter for a patient who has no booking. It takes no slot on the ledger."""
     arrival: WalkIn = request.value
-    patient = await require_patient(context, arrival.patient)
+    patient = await _find_patient(context, arrival.patient)
     clinician, services = (
         bytes.fromhex(arrival.clinician or ""),
         await appointments.listed_services(context.session),
@@ -242,6 +252,7 @@ async def walk_in(context: Context, request: Request) -> Response:
         reason=arrival.reason,
         choice=choice,
     )
+    await _require_alive(context, patient, appointment.visit if arrival.is_confirmed_alive else None)
     return await _response(
         context, await encounters.check_in_walk_in(context.database, appointment, services)
     )
@@ -268,8 +279,11 @@ async def finish(context: Context, request: Request) -> Response:
         raise _invalid("patient", "check the patient in first")
     await require_not_erased(context.session, appointment.patient)
     service = outcome.service or appointment.performed_service or _booked_code(appointment, services)
-    if service is None:
-        raise _invalid("service", "the booked service has no billing code")
+    is_self_paid = appointment.is_self_paid if outcome.is_self_paid is None else outcome.is_self_paid
+    if service is None and not is_self_paid:
+        raise _invalid(
+            "service", "the booked service has no billing code; name one, or mark the visit as self-paid"
+        )
     finished = await encounters.finish(
         context.database,
         visit_id,
@@ -290,7 +304,9 @@ async def retract(context: Context, request: Request) -> Response:
     """Mark an Encounter as entered in error."""
     visit_id = _visit_id(request)
     await _current(context, visit_id)
-    return await _response(context, await encounters.retract(context.database, visit_id))
+    return await _response(
+        context, await encounters.retract(context.database, visit_id, context.session.clock_ms)
+    )
 
 
 def new_token(context: Context) -> BookingToken:
@@ -308,12 +324,27 @@ async def own_offer(context: Context, offer_id: str) -> ListedOffer:
 
 async def require_patient(context: Context, reference: str) -> bytes:
     """Return the account of a living patient who has not blocked the caller."""
+    patient = await _find_patient(context, reference)
+    if await deaths.has_died(context.session, context.database, [patient]):
+        raise _invalid("patient", "the patient has died")
+    return patient
+
+
+async def _require_alive(context: Context, patient: bytes, confirmed_visit: bytes | None) -> None:
+    """Refuse the check-in of a patient who has died. If staff have confirmed the visit, open a review item instead."""
+    if await deaths.has_died(context.session, context.database, [patient]):
+        if confirmed_visit is None:
+            raise _invalid(
+                "is_confirmed_alive", "the patient has died; if the patient is present, confirm that"
+            )
+        await deaths.report_alive(context.database, patient, context.caller.person, confirmed_visit)
+
+
+async def _find_patient(context: Context, reference: str) -> bytes:
     if (patient := await context.account(reference)) is None:
         raise _invalid("patient", "no patient has this id or record number")
     await require_not_erased(context.session, patient)
     await _require_visible(context, patient)
-    if (await reported_deaths(context.session, [patient])).get(patient) == "deceased":
-        raise _invalid("patient", "the patient has died")
     return patient
 
 
@@ -324,6 +355,7 @@ async def for_patient(context: Context, visit_id: bytes, patient: bytes) -> Appo
         visit=visit_id,
         patient=patient,
         created_ms=context.session.clock_ms,
+        arranged_by=context.caller.person,
         name=(await context.names([patient])).get(patient, ""),
         born=await context.birth_date(patient) or "",
     )

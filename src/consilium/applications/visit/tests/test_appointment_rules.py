@@ -121,7 +121,7 @@ async def test_rebooking_moves_a_booked_appointment_and_keeps_a_no_show(
     earlier = replace(BOOKED, status=status, booked_by=ADA)
     pending = Appointment(id=b"n" * 16, visit=b"w" * 16, patient=ADA, created_ms=0, replaces=earlier.visit)
     await appointments.write(
-        database, lambda transaction: [appointments.save(transaction, row) for row in (earlier, pending)]
+        database, lambda transaction: [appointments.save(transaction, row, 0) for row in (earlier, pending)]
     )
     visit = Mock(clinic=DEMIR, state="booked", patient_ms=None, from_ms=START_MS + 1, until_ms=START_MS + 2)
     session = AsyncMock(identity=DEMIR, clock_ms=0)
@@ -152,7 +152,7 @@ async def test_receivers_learn_of_each_outcome_once_although_one_attempt_fails(
     for now_ms in (START_MS, START_MS + 1):
         await encounters.finish(database, BOOKED.visit, (), **outcome, now_ms=now_ms)
     for _ in range(2):
-        await encounters.retract(database, BOOKED.visit)
+        await encounters.retract(database, BOOKED.visit, START_MS)
     _, finished, retracted = (call.args[1] for call in receive.call_args_list)
     assert (finished.patient, finished.diagnoses[0].code, finished.is_self_paid) == (ADA, "I10", False)
     assert retracted == finished._replace(is_cancelled=True)

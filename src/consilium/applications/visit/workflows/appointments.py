@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from consilium.appkit import JobContext, filing, hooks
+from consilium.appkit import JobContext, care, filing, hooks
 from consilium.applications.visit import client, contract, database as store
 from consilium.applications.visit.client import BookingToken, Letter, ListedOffer, VisitDetails
 from consilium.applications.visit.formats import fhir
@@ -56,11 +56,12 @@ def resource_id(database: Database, visit_id: bytes, patient: bytes) -> bytes:
     return database.lookup("visit.resource", visit_id, patient)[:ID_BYTES]
 
 
-def save(transaction: DatabaseTransaction, appointment: Appointment) -> Appointment:
-    """Store an appointment, file it in the chart if that was requested, and return it as stored."""
+def save(transaction: DatabaseTransaction, appointment: Appointment, now_ms: int) -> Appointment:
+    """Store an appointment and its care relationship, file it in the chart if that was requested, and return it."""
     if appointment.status == "pending":
         store.put(transaction, appointment, appointment.created_ms + DAY_MS)
         return appointment
+    care.note(transaction, appointment.patient, appointment.id.hex(), _care_of(appointment), now_ms)
     only_known = not appointment.choice.chart
     (reference,) = filing.add(
         transaction, "visit", fhir.appointment_resource(appointment), only_known=only_known
@@ -76,6 +77,18 @@ def save(transaction: DatabaseTransaction, appointment: Appointment) -> Appointm
     last_ms = max(appointment.end_ms, appointment.ended_ms or 0)
     store.put(transaction, appointment, None if is_kept else last_ms + contract.RETENTION_MS)
     return appointment
+
+
+def _care_of(appointment: Appointment) -> care.Care | None:
+    """Return the care that an appointment stands for, or None if it has been called off."""
+    creator = appointment.arranged_by or appointment.booked_by
+    creators = () if creator is None else (creator,)
+    if appointment.status == "booked":
+        return care.Care("booking", appointment.start_ms, appointment.end_ms, creators=creators)
+    if appointment.status not in ("arrived", "finished"):
+        return None
+    is_finished = appointment.status == "finished"
+    return care.Care("visit", appointment.arrived_ms, appointment.ended_ms, is_finished, creators)
 
 
 async def listed_services(session: Session) -> list[hooks.ListedService]:
@@ -112,7 +125,10 @@ async def book(
     """
     await require_not_erased(session, appointment.patient)
     await write(
-        database, lambda transaction: store.get(transaction, token.visit) or save(transaction, appointment)
+        database,
+        lambda transaction: (
+            store.get(transaction, token.visit) or save(transaction, appointment, session.clock_ms)
+        ),
     )
     kind_of_visit = booking_note.Choice(is_in_person=appointment.choice.is_in_person)
     note = Letter("", reason=booking_note.with_choice("", kind_of_visit))
@@ -186,7 +202,7 @@ async def _follow(session: Session, database: Database, visit_id: bytes, visit: 
     def update(transaction: DatabaseTransaction) -> None:
         current = store.get(transaction, visit_id)
         if current is not None and (updated := model.following(current, visit)) != current:
-            save(transaction, model.with_service(updated, services))
+            save(transaction, model.with_service(updated, services), session.clock_ms)
 
     await write(database, update)
 
@@ -221,7 +237,7 @@ async def _confirm(
             if earlier.status == "booked":  # A no-show stays in the chart beside the new appointment.
                 store.delete(transaction, earlier.visit)
                 booked = replace(booked, id=earlier.id)
-        save(transaction, model.following(booked, details.visit))
+        save(transaction, model.following(booked, details.visit), session.clock_ms)
 
     await write(database, update)
     return True

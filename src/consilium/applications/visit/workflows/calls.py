@@ -6,8 +6,9 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import PatientCall, PatientRequest, sensitive_terms
+from consilium.appkit import PatientCall, PatientRequest, deaths, sensitive_terms
 from consilium.applications.visit import database as store
+from consilium.applications.visit.errors import BAD_APPOINTMENT
 from consilium.applications.visit.model.appointment import Appointment, Registration, Status
 from consilium.applications.visit.model.booking_note import Choice
 from consilium.applications.visit.workflows import appointments
@@ -28,6 +29,8 @@ class OwnAppointment(msgspec.Struct, frozen=True):
 
 def register(transaction: DatabaseTransaction, request: PatientRequest) -> None:
     """Store a pending appointment for a visit that the caller is about to book."""
+    if deaths.has_died_in_call(transaction, request):
+        raise BAD_APPOINTMENT("this clinic cannot take the booking online; contact its reception")
     registration: Registration = request.value
     visit_id = bytes.fromhex(registration.visit)
     existing = store.get(transaction, visit_id)
@@ -48,7 +51,7 @@ def register(transaction: DatabaseTransaction, request: PatientRequest) -> None:
         reason=registration.reason,
         choice=registration.choice,
     )
-    appointments.save(transaction, appointment)
+    appointments.save(transaction, appointment, request.time_ms)
 
 
 def own_appointments(transaction: DatabaseTransaction, request: PatientRequest) -> list[OwnAppointment]:

@@ -59,9 +59,12 @@ async def check_in(
         zone = strict.date_zone()
         is_later_day = day_of(now_ms, zone) > day_of(appointment.end_ms, zone)
         arrived = replace(
-            appointment, status="arrived", arrived_ms=appointment.start_ms if is_later_day else now_ms
+            appointment,
+            status="arrived",
+            arrived_ms=appointment.start_ms if is_later_day else now_ms,
+            arranged_by=booked.arranged_by,
         )
-        return appointments.save(transaction, model.with_service(arrived, services))
+        return appointments.save(transaction, model.with_service(arrived, services), now_ms)
 
     return await appointments.write(database, update)
 
@@ -92,7 +95,7 @@ async def check_in_walk_in(
             arrived_ms=now_ms,
             is_self_paid=walk_in.choice.is_self_paid,
         )
-        return appointments.save(transaction, model.with_service(arrived, services))
+        return appointments.save(transaction, model.with_service(arrived, services), now_ms)
 
     return await appointments.write(database, update)
 
@@ -106,7 +109,7 @@ async def record_no_show(database: Database, visit_id: bytes, now_ms: int) -> Ap
             raise contract.CLOSED(f"the appointment's status is {appointment.status}")
         if now_ms < appointment.start_ms:
             raise contract.NOT_YET("the appointment has not begun")
-        return appointments.save(transaction, replace(appointment, status="no-show"))
+        return appointments.save(transaction, replace(appointment, status="no-show"), now_ms)
 
     return await appointments.write(database, update)
 
@@ -121,7 +124,7 @@ async def finish(
     patient_name: str,
     birth_date: str,
     diagnoses: Sequence[Code],
-    service: Code,
+    service: Code | None,
     is_self_paid: bool | None,
     now_ms: int,
 ) -> Appointment:
@@ -145,10 +148,10 @@ async def finish(
             is_self_paid=appointment.is_self_paid if is_self_paid is None else is_self_paid,
         )
 
-    return await _change_and_report(database, visit_id, services, finished)
+    return await _change_and_report(database, visit_id, services, finished, now_ms)
 
 
-async def retract(database: Database, visit_id: bytes) -> Appointment:
+async def retract(database: Database, visit_id: bytes, now_ms: int) -> Appointment:
     """Mark an Encounter as entered in error, for example after the wrong patient was checked in."""
 
     def retracted(appointment: Appointment) -> Appointment:
@@ -156,7 +159,7 @@ async def retract(database: Database, visit_id: bytes) -> Appointment:
             raise NOT_CHECKED_IN(f"the appointment's status is {appointment.status}")
         return replace(appointment, status="entered-in-error")
 
-    return await _change_and_report(database, visit_id, (), retracted)
+    return await _change_and_report(database, visit_id, (), retracted, now_ms)
 
 
 async def _change_and_report(
@@ -164,6 +167,7 @@ async def _change_and_report(
     visit_id: bytes,
     services: Sequence[hooks.ListedService],
     change: Callable[[Appointment], Appointment],
+    now_ms: int,
 ) -> Appointment:
     """Change an Encounter. If it is or was finished, the other applications learn of that in the same transaction."""
     receivers = await database.run(lambda: [make(database) for make in hooks.ENCOUNTER_RECEIVER.providers()])
@@ -172,7 +176,7 @@ async def _change_and_report(
         appointment = _require(transaction, visit_id)
         if (changed := change(appointment)) == appointment:
             return appointment
-        changed = appointments.save(transaction, changed)
+        changed = appointments.save(transaction, changed, now_ms)
         if changed.performed_service is not None:
             for receive in receivers:
                 receive(transaction, _finished_encounter(changed, changed.performed_service, services))

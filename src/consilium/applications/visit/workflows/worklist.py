@@ -10,14 +10,14 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
-from consilium.appkit import Desk, sensitive_terms, sensitivity
+from consilium.appkit import Desk, deaths, sensitive_terms, sensitivity
 from consilium.applications.visit import client, contract, database as store
 from consilium.applications.visit.client import Letter, VisitDetails
 from consilium.applications.visit.formats import fhir
 from consilium.applications.visit.model import appointment as model, booking_note
 from consilium.applications.visit.model.appointment import Appointment, Code, Id, Status
 from consilium.applications.visit.workflows import appointments
-from consilium.client import Session, reported_deaths
+from consilium.client import Session
 from consilium.contracts.api import classes
 from consilium.database import Database
 from consilium.formats import Json, dates, day_of, strict
@@ -48,7 +48,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         clinician: The clinician's id. It is empty for a walk-in whom any clinician may see.
         is_linked: Whether the clinic knows whose chart the appointment belongs to. Otherwise `patient` is only the
             account that the booking note names, or empty, and a check-in establishes the link.
-        death: `attested`, `pending` or `deceased` if the patient's death has been attested.
+        death: `attested`, `pending` or `deceased` if the patient's death has been attested or recorded.
         time_zone: The IANA name of the clinic's zone, if the appointment is in person and the zone is known.
         billing_code: The service that was performed, or else the code of the booked one.
         encounter: The FHIR Reference to the Encounter, if it is in the chart.
@@ -145,7 +145,7 @@ async def entries(
     hidden = {patient for patient, withheld in withheld_by_patient.items() if classes.GENERAL in withheld}
     desk.log_read(patients - hidden)
     desk.log_refusal(hidden)
-    deaths = await reported_deaths(desk.session, patients - hidden)
+    death_stages = await deaths.stages(desk.session, desk.database, patients - hidden)
 
     def describe(appointment: Appointment) -> Entry:
         if appointment.patient in hidden:
@@ -157,7 +157,7 @@ async def entries(
                 end_ms=appointment.end_ms,
             )
         withheld = withheld_by_patient.get(appointment.patient, frozenset())
-        entry = replace(_entry(appointment), death=deaths.get(appointment.patient))
+        entry = replace(_entry(appointment), death=death_stages.get(appointment.patient))
         return _redacted(entry if has_diagnoses else replace(entry, diagnoses=()), appointment, withheld)
 
     listed = [

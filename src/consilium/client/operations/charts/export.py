@@ -419,7 +419,7 @@ class _Exporter:
         for institution, refusal in responses.errors.items():
             self._omit("applications", institution, refusal)
         return [
-            {"institution": institution.hex(), **msgspec.structs.asdict(read)}
+            {"institution": institution.hex(), **msgspec.to_builtins(read)}
             for institution, reads in responses.items.items()
             for read in reads
         ]

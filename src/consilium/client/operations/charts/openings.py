@@ -17,7 +17,7 @@ from consilium.client.operations.charts.disclosures import Accounting
 from consilium.client.operations.charts.own_records import Reading
 from consilium.client.operations.consent import emergency
 from consilium.client.operations.network.history import in_parts
-from consilium.client.rpc.disclosure_log import NAME_LOOKUP, StaffRead
+from consilium.client.rpc.disclosure_log import NAME_LOOKUP, NamedCare, StaffRead
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.access.accounting import Decided, Opened, Released, compartments_of
@@ -42,6 +42,7 @@ class Opening:
         bases: Why the ledger allowed the reads, such as `consent`.
         count: The number of name lookups that the entry groups, or else 1.
         reasons: The reasons that the reader stated in place of a treatment relationship.
+        care: The bookings, visits, admissions, orders and referrals that explain the reads.
     """
 
     reader: bytes
@@ -58,6 +59,7 @@ class Opening:
     is_automated: bool = False
     count: int = 1
     reasons: frozenset[str] = frozenset()
+    care: frozenset[NamedCare] = frozenset()
 
     @property
     def records(self) -> int:
@@ -218,6 +220,7 @@ def _staff_part(institution: bytes, read: StaffRead) -> Opening:
         refused=sources if read.is_refused else frozenset(),
         is_automated=read.is_automated,
         reasons=frozenset({read.reason} if read.reason else ()),
+        care=frozenset({read.care} if isinstance(read.care, NamedCare) else ()),
     )
 
 
@@ -233,5 +236,6 @@ def _joined(opening: Opening, part: Opening) -> Opening:
         refused=opening.refused | part.refused,
         bases=opening.bases | part.bases,
         reasons=opening.reasons | part.reasons,
+        care=opening.care | part.care,
         is_automated=opening.is_automated or part.is_automated,
     )

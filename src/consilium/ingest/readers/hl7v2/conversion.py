@@ -20,6 +20,7 @@ from consilium.ingest.readers.hl7v2.resources import (
     medications,
     orders,
     procedures,
+    referrals,
 )
 from consilium.ingest.readers.hl7v2.results import ResultConverter
 from consilium.ingest.readers.hl7v2.syntax import groups
@@ -78,6 +79,13 @@ class Conversion:
             return
         if message.kind == "SIU":
             yield from self._appointment()
+        if message.kind == "REF":
+            for rf1 in message.all("RF1")[:1]:
+                key, labels = (
+                    identity.referral(rf1, message.header),
+                    confidentiality.of_visit(message.segments),
+                )
+                yield Draft(referrals.referral(rf1, message.event), key, [rf1], labels)
         for order in sorted(
             order_groups, key=lambda group: bool(group.request and group.request.peek(26, 0))
         ):

@@ -179,6 +179,12 @@ def appointment(sch: Segment, header: Segment) -> ResourceKey:
     return ResourceKey(("appointment", number) if number else ("appointment of", *message(header)))
 
 
+def referral(rf1: Segment, header: Segment) -> ResourceKey:
+    """Return a referral's key: the number that its sender gave it, or else the message's key."""
+    number = _value(rf1, 6)
+    return ResourceKey(("referral", number) if number else ("referral of", *message(header)))
+
+
 def vaccination(rxa: Segment, common: Segment | None) -> ResourceKey:
     """Return a vaccination's key: its order number, or else its date and vaccine."""
     number = _value(common, 3) or _value(common, 2)

@@ -11,6 +11,6 @@ VACCINATIONS: Final = frozenset({"VXU", "VXR", "RSP"})
 CONVERTED: Final = (
     RESULTS | ORDERS | TREATMENTS | VACCINATIONS | {"ADT", "MDM", "SIU", "BAR", "DFT", "REF", "PPR"}
 )
-"""Billing messages, referrals and problem lists are converted for their diagnoses, allergies and procedures."""
+"""Billing messages and problem lists are converted for their diagnoses, allergies and procedures."""
 SUPPORTED: Final = CONVERTED - {"BAR", "DFT"}
 """The types that MLLP accepts by default. Accepting a billing message would suggest that its charges were booked."""

@@ -1,0 +1,86 @@
+"""Decide whether a patient has died. Invitations, bookings, reminders, plans and lists all ask here.
+
+    if await deaths.has_died(context.session, context.database, [patient]): ...
+
+A death counts if the ledger's attestations are in effect, or if a current Patient record of the institution reports it.
+The answer only suspends the institution's own work, so a correction restores that work. Consents and keys follow the
+ledger alone. Importing this module does not import SQLAlchemy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
+
+from consilium.client.operations.consent.death import reported_deaths
+
+if TYPE_CHECKING:
+    from consilium.appkit.patient_calls import PatientRequest
+    from consilium.client.session import Session
+    from consilium.contracts.people.vital_status import Stage
+    from consilium.database import Database, DatabaseTransaction
+
+STORE: Final = "consilium.database.recorded_deaths"
+"""The module to list in the `after` of a `StoreSchema` whose patient calls use `has_died_in_call`."""
+
+
+async def stages(
+    session: Session, database: Database | None, patients: Collection[bytes]
+) -> dict[bytes, Stage]:
+    """Return `deceased` for each patient who has died, and `attested` or `pending` if the ledger has only a report.
+
+    Without a database, as in a command on another machine, only the ledger counts. Raises Refused `rpc.*` or
+    `database.*`.
+    """
+    stages_by_patient = await reported_deaths(session, patients)
+    if database is not None and patients:
+        for patient in await database.query(_recorded_among, database, patients):
+            stages_by_patient[patient] = "deceased"
+    return stages_by_patient
+
+
+async def has_died(
+    session: Session, database: Database | None, accounts: Collection[bytes], *, is_in_chart: bool = False
+) -> bool:
+    """Return whether the person who has these accounts has died. Raises as `stages`.
+
+    A caller that has opened the chart passes `is_in_chart` if any institution's record in it reports the death.
+    """
+    return is_in_chart or "deceased" in (await stages(session, database, accounts)).values()
+
+
+def has_died_in_call(transaction: DatabaseTransaction, request: PatientRequest) -> bool:
+    """Return `has_died` for a patient's call, which brings the ledger's answer with it. This blocks."""
+    from consilium.database import recorded_deaths
+
+    is_attested = request.death_ms is not None and request.death_ms <= request.time_ms
+    return is_attested or bool(recorded_deaths.among(transaction, [request.patient]))
+
+
+async def report_alive(database: Database, patient: bytes, witness: bytes, occasion: bytes) -> None:
+    """Open a review item, because a staff member has confirmed that a patient who is recorded as dead is present.
+
+    The same `occasion`, such as a visit's id, opens only one item. Raises Refused `database.*` or `erasure.erased`.
+    """
+    from consilium.ingest.review import items
+    from consilium.ingest.review.store import ReviewQueue
+
+    finding = items.Finding(
+        key=b"".join((b"reported alive", patient, occasion)),
+        kind=items.DEATH_CONFLICT,
+        source=f"staff {witness.hex()}",
+        label="Check-in",
+        format=items.NO_ORIGINAL,
+        original=b"",
+        message="Staff have checked in a patient who is recorded as dead. Check the identity, and correct the record.",
+        accounts=[patient],
+    )
+    await database.run(lambda: ReviewQueue(database).hold(finding, is_acknowledged=True))
+
+
+def _recorded_among(database: Database, patients: Collection[bytes]) -> set[bytes]:
+    from consilium.database import recorded_deaths
+
+    database.prepare(recorded_deaths.SCHEMA)
+    with database.read() as transaction:
+        return recorded_deaths.among(transaction, patients)

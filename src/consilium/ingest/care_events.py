@@ -1,0 +1,192 @@
+"""Derive care relationships and deaths from the records that an import writes, whatever their route.
+
+For example, an ADT^A01 becomes an Encounter in progress, which starts a relationship, and the ADT^A11 that cancels it
+ends the relationship. Duplicates and outdated versions never arrive here, because the import has dropped them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from consilium.client.operations.records.records import Payload
+from consilium.client.rpc.disclosure_log import CareKind
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.database import DatabaseTransaction, care_plans, care_relationships, recorded_deaths
+from consilium.database.care_relationships import Care
+from consilium.formats import strict
+from consilium.formats.fhir.patient_details import is_deceased
+from consilium.formats.fhir.values import parts, text
+from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage, parse
+from consilium.ingest.validation.periods import interval, moment
+from consilium.ingest.validation.sender_addresses import base_in
+
+Resource = Mapping[str, Any]
+
+RECORDING_MS: Final = 5 * 60_000
+"""How long the reminders of a patient whose death was corrected wait for the correction to reach the chart."""
+
+_ACTIVE_STATUSES: Final = {
+    "Appointment": ("booked", "arrived", "checked-in"),
+    "Encounter": ("planned", "arrived", "triaged", "in-progress", "onleave"),
+    "MedicationRequest": ("active", "on-hold"),
+    "ServiceRequest": ("active", "on-hold"),
+}
+_FINISHED_STATUSES: Final = ("finished", "fulfilled", "completed", "stopped")
+_FOLLOWED_TYPES: Final = frozenset({"Patient", *_ACTIVE_STATUSES})
+_INPATIENT_CLASSES: Final = ("IMP", "ACUTE", "NONAC", "OBSENC", "SS")
+_REFERRAL_CODES: Final = ("3457005", "103696004", "306206005", "44383000")
+"""The SNOMED CT codes of a referral, of one to a specialist or to a service, and of one for a consultation."""
+_PRACTITIONER: Final = re.compile(r"(?:Practitioner/)?([0-9a-f]{32})")
+
+
+class Version(NamedTuple):
+    """A record that an import is about to write. `payload` is None if the import withdraws the resource."""
+
+    fingerprint: RecordFingerprint
+    earlier: Sequence[RecordFingerprint]
+    payload: Payload | None
+
+
+def followed_versions(changes: DeduplicationResult) -> list[Version]:
+    """Return the changes that can affect a care relationship or a recorded death."""
+    withdrawn = {fingerprint.record: fingerprint for fingerprint in changes.withdrawn}
+    written = [
+        (fingerprint, payload)
+        for fingerprint, payload in zip(changes.fingerprints, changes.payloads, strict=True)
+        if not fingerprint.withdrawal and fingerprint.record not in withdrawn
+    ]
+    return [
+        Version(fingerprint, changes.history.get(fingerprint.record, ()), payload)
+        for fingerprint, payload in (*written, *((fingerprint, None) for fingerprint in withdrawn.values()))
+        if fingerprint.kind in _FOLLOWED_TYPES
+    ]
+
+
+def note(
+    transaction: DatabaseTransaction,
+    patient: bytes,
+    versions: Sequence[Version],
+    creator: bytes,
+    now_ms: int,
+    *,
+    is_new_chart: bool,
+) -> None:
+    """Store what the versions say about a patient's care and death. Repeating it is harmless. This blocks.
+
+    `creator` is the staff member who wrote them, or empty if a system of the institution did.
+    """
+    for version in versions:
+        if version.fingerprint.kind == "Patient":
+            _note_death(transaction, patient, version, now_ms, is_new_chart=is_new_chart)
+        else:
+            _note_care(transaction, patient, version, creator, now_ms)
+
+
+def care_of(resource: Resource, reported_ms: int | None, creator: bytes = b"") -> Care | None:
+    """Return the care that a resource describes, or None if it is cancelled or only proposed.
+
+    `reported_ms` is when the source issued the resource. Active care without a time of its own begins then.
+    """
+    status, resource_type = resource.get("status"), resource["resourceType"]
+    is_finished = status in _FINISHED_STATUSES
+    if not is_finished and status not in _ACTIVE_STATUSES[resource_type]:
+        return None
+    is_order = resource_type.endswith("Request")
+    if is_order and (not text(resource.get("intent")).endswith("order") or resource.get("doNotPerform")):
+        return None
+    start_ms, end_ms = next(_times(resource), (None, None))
+    if start_ms is None and not is_finished:
+        start_ms = reported_ms
+    if is_order and is_finished:
+        end_ms = None  # The stated end is the planned one.
+    creators = {creator, *_requesters(resource)} - {b""}
+    return Care(_kind(resource), start_ms, end_ms, is_finished, tuple(sorted(creators)))
+
+
+def _note_care(
+    transaction: DatabaseTransaction, patient: bytes, version: Version, creator: bytes, now_ms: int
+) -> None:
+    fingerprint, payload = version.fingerprint, version.payload
+    first = version.earlier[0] if version.earlier else fingerprint
+    name, is_from_gateway = (first.key or first.name).hex(), base_in(first.reference) is not None
+    # An application notes its care at once, under the id of the resource that it files later.
+    filed_name = first.reference.rpartition("/")[2]
+    is_filed = is_from_gateway and care_relationships.find(transaction, patient, filed_name) is not None
+    name = filed_name if is_filed else name
+    if payload is None or (creator and fingerprint.stage is Stage.RETRACTED):
+        care_relationships.note(transaction, patient, name, None, now_ms)
+    elif not is_filed:
+        resource = parse(payload.raw)
+        reported_ms = fingerprint.sent_ms or fingerprint.updated_ms or (now_ms if creator else None)
+        care = care_of(resource, reported_ms, creator)
+        # A person at the gateway has caused a filed or replayed entry, and could use it to cover their own reads.
+        is_creator_unknown = base_in(fingerprint.reference) is not None and not creator
+        if resource.get("status") != "unknown" and not (care and is_creator_unknown):
+            care_relationships.note(transaction, patient, name, care, now_ms)
+    if payload is not None:
+        is_sensitive = set(payload.classes) != {GENERAL}
+        care_relationships.link_record(
+            transaction, patient, name, fingerprint.record, is_sensitive=is_sensitive
+        )
+
+
+def _note_death(
+    transaction: DatabaseTransaction, patient: bytes, version: Version, now_ms: int, *, is_new_chart: bool
+) -> None:
+    stored_ids = recorded_deaths.records_of(transaction, patient)
+    record_ids = set(stored_ids or ()) - {fingerprint.record for fingerprint in version.earlier}
+    if version.payload is not None and is_deceased(parse(version.payload.raw)):
+        record_ids.add(version.fingerprint.record)
+    if stored_ids is None and not record_ids and not is_new_chart:
+        return  # Another record of an earlier release may report a death, and the backfill will read it.
+    if record_ids != stored_ids:
+        recorded_deaths.put(transaction, patient, record_ids)
+    if stored_ids and not record_ids:
+        care_plans.check_at(transaction, patient, now_ms + RECORDING_MS)
+
+
+def _kind(resource: Resource) -> CareKind:
+    if resource["resourceType"] == "Appointment" or resource["status"] == "planned":
+        return "booking"
+    if resource["resourceType"] == "Encounter":
+        return "admission" if resource.get("class", {}).get("code") in _INPATIENT_CLASSES else "visit"
+    concepts = parts([*parts(resource.get("category")), resource.get("code")])
+    codes = (coding.get("code") for concept in concepts for coding in parts(concept.get("coding")))
+    return "referral" if any(code in _REFERRAL_CODES for code in codes) else "order"
+
+
+def _times(resource: Resource) -> Iterator[tuple[int | None, int | None]]:
+    """Yield the start and the end of the care, from the resource's elements in order of preference."""
+    zone = strict.date_zone()
+    periods = [
+        {name: resource[name] for name in ("start", "end") if name in resource},
+        *parts(resource.get("requestedPeriod")),
+        resource.get("period"),
+        resource.get("occurrencePeriod"),
+        resource.get("occurrenceTiming", {}).get("repeat", {}).get("boundsPeriod"),
+        {"start": resource.get("occurrenceDateTime")},
+        {"start": resource.get("authoredOn")},
+    ]
+    for period in parts(periods):
+        try:
+            if period.get("start"):
+                yield interval(period, zone)
+            elif period.get("end"):
+                authored_ms = moment(resource.get("authoredOn", period["end"]), zone).start_ms
+                yield authored_ms, interval(period, zone).end_ms
+        except (ValueError, OverflowError):
+            continue
+
+
+def _requesters(resource: Resource) -> Iterator[bytes]:
+    """Yield the ledger id of an order's author, if the order states it. An EHR's order is still its author's own."""
+    requester = resource.get("requester", {})
+    identifier = requester.get("identifier", {})
+    identifier_value = identifier.get("value") if identifier.get("system") == IDENTITY_SYSTEM else ""
+    for name in (requester.get("reference"), identifier_value):
+        if match := _PRACTITIONER.fullmatch(text(name)):
+            yield bytes.fromhex(match[1])

@@ -1,0 +1,142 @@
+"""Every route of the ingestion derives care relationships and deaths from what it records."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from consilium.appkit import deaths
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import care_relationships, recorded_deaths
+from consilium.database.care_relationships import AFTER_CARE_MS, BEFORE_CARE_MS
+from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.ingest.care_events import care_of
+from consilium.ingest.queue.api import Change
+from consilium.runtime.clock import wall_ms
+from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.sources import NORA, Sources, export, hl7
+
+NURSE = b"n" * 16
+ADMISSION = {
+    "resourceType": "Encounter",
+    "id": "stay-00000000000000000001",
+    "status": "in-progress",
+    "class": {"code": "IMP"},
+    "subject": {"reference": "Patient/p100"},
+}
+ORDER = {"resourceType": "ServiceRequest", "status": "active", "intent": "order"}
+
+
+@pytest.fixture
+async def sources(opened):
+    async with opened() as hospital:
+        yield Sources(hospital)
+
+
+def time_at(days):
+    return datetime.fromtimestamp((wall_ms() + days * DAY_MS) // 1_000, UTC)
+
+
+def relationships(sources):
+    with sources.database.read() as transaction:
+        return care_relationships.of_patients(transaction, [sources.account()], 0)[sources.account()]
+
+
+def covering(sources, after_ms=0):
+    time_ms = wall_ms() + after_ms
+    return sorted(
+        relationship.kind for relationship in relationships(sources) if relationship.covers(NURSE, time_ms)
+    )
+
+
+async def send(sources, route, *contents):
+    for content in contents:
+        await getattr(sources, route)(content)
+        await sources.drain()
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("route", ["mllp", "file"])
+async def test_hl7_messages_start_and_cancel_relationships(sources, route):
+    now, next_week = (f"{time_at(days):%Y%m%d%H%M%S}+0000" for days in (0, 7))
+    stay, old_stay = f"PV1|1|I{'|' * 17}V1{'|' * 25}{now}", f"PV1|1|I{'|' * 17}V0{'|' * 25}20190101"
+    booking, referral = f"SCH|B1|B1|||||||30|min|^^^{next_week}", f"RF1|P|R|Med^Medical|||R1|{now}"
+    await send(sources, route, hl7("ADT^A01", 1, old_stay))
+    assert relationships(sources) == []
+    await send(
+        sources,
+        route,
+        hl7("ADT^A01", 2, stay),
+        hl7("SIU^S12", 2, booking),
+        hl7("ORM^O01", 2, f"ORC|NW|P1|||||||{now}", "OBR|1|P1||2823-3^K^LN"),
+        hl7("OML^O21", 2, f"ORC|NW|P2|||||||{now}", "OBR|1|P2||2951-2^Na^LN"),
+        hl7("REF^I12", 2, referral),
+    )
+    assert covering(sources) == ["admission", "order", "order", "referral"]
+    assert "booking" in covering(sources, 7 * DAY_MS - BEFORE_CARE_MS)
+    await send(
+        sources,
+        route,
+        hl7("ADT^A11", 3, stay),
+        hl7("SIU^S15", 3, booking),
+        hl7("ORM^O01", 3, "ORC|CA|P1", "ORC|CA|P2"),
+        hl7("REF^I14", 3, referral),
+    )
+    assert covering(sources) == covering(sources, 7 * DAY_MS) == []
+
+
+@pytest.mark.extended
+async def test_the_connector_reports_a_sensitive_stay_its_end_and_its_deletion(sources):
+    stay = ADMISSION | {"period": {"start": time_at(-20).isoformat()}}
+    await sources.connector(NORA, stay)
+    await sources.drain()
+    assert (covering(sources, 60 * DAY_MS), relationships(sources)[0].is_general) == (["admission"], True)
+    hiv = {"coding": [{"system": "http://hl7.org/fhir/sid/icd-10-cm", "code": "B20"}]}
+    await send(sources, "connector", stay | {"status": "finished", "reasonCode": [hiv]})
+    assert [covering(sources, AFTER_CARE_MS + offset_ms) for offset_ms in (-DAY_MS, 0)] == [["admission"], []]
+    assert not relationships(sources)[0].is_general
+    await send(sources, "connector", Change(f"Encounter/{stay['id']}", None))
+    assert covering(sources) == []
+
+
+@pytest.mark.extended
+async def test_imported_history_and_entries_of_an_unknown_creator_give_no_relationship(sources):
+    last_week = {"start": time_at(-9).isoformat(), "end": time_at(-7).isoformat()}
+    finished = ADMISSION | {"id": "finished", "status": "finished", "period": last_week}
+    await send(sources, "file", export(NORA, finished, ADMISSION))
+    await sources.rest(NORA, ADMISSION | {"id": "filed", "period": {"start": time_at(0).isoformat()}})
+    await sources.drain()
+    assert relationships(sources) == []
+
+
+@pytest.mark.extended
+async def test_a_recorded_death_lasts_until_it_is_corrected_and_is_found_after_an_upgrade(sources):
+    def update(hour, death_indicator):
+        return hl7("ADT^A08", hour).replace("19810412|F", f"19810412|F{'|' * 22}{death_indicator}")
+
+    async def has_died():
+        return await deaths.has_died(sources.session, sources.database, [sources.account()])
+
+    await send(sources, "mllp", update(1, ""))
+    assert not await has_died()
+    await send(sources, "mllp", update(2, "Y"), hl7("ADT^A08", 3, f"PV1|1|O{'|' * 17}V2"))
+    assert await has_died()
+    with sources.database.write() as transaction:
+        transaction.execute(recorded_deaths.PATIENTS.delete())
+    await IndexBackfill(sources.journal, sources.session).run()
+    assert await has_died()
+    await send(sources, "mllp", update(4, "N"))
+    assert not await has_died()
+
+
+@pytest.mark.parametrize(
+    "elements", [{"intent": "proposal"}, {"status": "draft"}, {"status": "revoked"}, {"doNotPerform": True}]
+)
+def test_only_a_standing_order_is_care(elements):
+    assert care_of(ORDER, 1) is not None
+    assert care_of(ORDER | elements, 1) is None
+
+
+def test_an_order_from_the_ehr_is_its_requesters_own():
+    assert care_of(ORDER | {"requester": {"reference": f"Practitioner/{NURSE.hex()}"}}, 1).creators == (
+        NURSE,
+    )
