@@ -20,6 +20,7 @@ from consilium.client.crypto.envelope import LABELS_MAX
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import new_id
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.matching import order_status, retimed_corrections
 from consilium.ingest.matching.conflicts import (
     BOTH_STAY,
@@ -526,7 +527,7 @@ class RecordDeduplicator:
         new = arrival.new
         if new.kind != "Patient" or arrival.version.sent_ms != BEFORE_ANY_ADT_MS:
             return None
-        if _is_deceased(resource := arrival.resource):
+        if is_deceased(resource := arrival.resource):
             return None
         for versions in filter(None, reversed(self._index.resources)):
             newest = versions[-1]
@@ -553,7 +554,7 @@ class RecordDeduplicator:
             for versions in self._index.resources
             if versions and versions[-1].kind == "Patient" and not _is_retracted(versions[-1])
         ]
-        if not patients or _is_deceased(resource := arrival.resource):
+        if not patients or is_deceased(resource := arrival.resource):
             return None
         if not new.source and _has_identity(arrival) and self._index.find(new.name) is patients[0]:
             return None
@@ -940,7 +941,7 @@ class RecordDeduplicator:
     def _with_late_death(self, arrival: _Incoming, versions: Versions) -> _Incoming | None:
         """Return the current Patient with the death that an older message reports, unless a version has settled it."""
         resource, newest = arrival.resource, versions[-1]
-        has_died = resource.get("deceasedBoolean") is True or "deceasedDateTime" in resource
+        has_died = is_deceased(resource)
         if not has_died or (current := self._content(newest)) is None:
             return None
         stored_resources = [
@@ -1276,10 +1277,6 @@ def _leading_name(patient: Mapping[str, Any]) -> list[Any]:
 
 def _family_name(patient: Mapping[str, Any]) -> str:
     return str(_leading_name(patient)[0] or "").casefold()
-
-
-def _is_deceased(patient: Mapping[str, Any]) -> bool:
-    return patient.get("deceasedBoolean") is True or "deceasedDateTime" in patient
 
 
 def _is_retracted(fingerprint: RecordFingerprint) -> bool:

@@ -11,7 +11,7 @@ from consilium.database import care_plans, chart_entries
 from consilium.formats import dates, strict
 from consilium.formats.decision_support import Chart, ChartRecord, Rules, read_rules
 from consilium.formats.terminology import Tables
-from consilium.gateway.care_plans import charts, reminders
+from consilium.gateway.care_plans import reminders
 from consilium.gateway.cds.charts import ChartSource, ReadableChart
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.rest.responses import decode
@@ -103,7 +103,7 @@ def clinic(database):
     with (
         mock.patch.object(strict, "date_zone", return_value=UTC),
         mock.patch.object(ChartSource, "_open", clinic.open_account),
-        mock.patch.object(charts, "reported_deaths", clinic.reported_deaths),
+        mock.patch("consilium.appkit.deaths.reported_deaths", clinic.reported_deaths),
         mock.patch.object(reminders.CertifiedState, "judge", return_value=representatives),
         mock.patch.object(reminders, "notify", clinic.notify),
     ):

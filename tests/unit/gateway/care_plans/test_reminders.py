@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 from structlog.testing import capture_logs
 
-from consilium.database import care_plans
+from consilium.database import care_plans, recorded_deaths
 from consilium.formats.decision_support import checks
 from consilium.gateway.care_plans import reminders
 from consilium.ledger.errors import Refused
@@ -154,6 +154,18 @@ async def test_a_plan_that_the_job_cannot_see_stays_on_the_worklist(clinic, caus
         clinic.resources = [clinic.patient | {"deceasedBoolean": True}, clinic.plan]
     assert (await clinic.recipients_on(0), clinic.followed_patients()) == ([], [ADA])
     clinic.resources, clinic.gate.limited_patients.return_value = [clinic.patient, clinic.plan], set()
+    assert await clinic.recipients_on(30) == [ADA, GUARDIAN]
+
+
+async def test_a_death_in_the_own_record_suspends_the_reminders_without_a_read(clinic):
+    def record_death(record_ids):
+        clinic.database.prepare(recorded_deaths.SCHEMA)
+        with clinic.database.write() as transaction:
+            recorded_deaths.put(transaction, ADA, record_ids)
+
+    record_death([bytes(16)])
+    assert (await clinic.recipients_on(0), clinic.read_count, clinic.followed_patients()) == ([], 0, [ADA])
+    record_death([])
     assert await clinic.recipients_on(30) == [ADA, GUARDIAN]
 
 

@@ -23,6 +23,7 @@ from consilium.client.rpc import Cursor
 from consilium.contracts.kernel import settings
 from consilium.contracts.network.ballot import ChangeSettings
 from consilium.formats import dates
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.oversight import (
     audit,
     audit_export,
@@ -57,6 +58,7 @@ def context_of(care, database):
         session=care.north,
         database=database,
         settings=Thresholds(),
+        services=SimpleNamespace(gate=Gate()),
         institution_name=lambda _: "North",
         caller=SimpleNamespace(person=bytes(16), name="Leila"),
         once=lambda _, perform: perform(None),

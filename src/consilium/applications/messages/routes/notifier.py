@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from consilium.appkit import JobContext
+from consilium.appkit import JobContext, deaths
 from consilium.applications.messages.database import files, notifications, threads
 from consilium.applications.messages.errors import UNKNOWN_THREAD
 from consilium.applications.messages.model import Thread
@@ -62,7 +62,7 @@ async def _recipients(
 ) -> list[bytes]:
     """Return the patient and those representatives who may read the new message or tip.
 
-    The other representatives must not learn that it exists.
+    The other representatives must not learn that it exists. Tips stop with a death, but a reply does not.
     """
     thread: Thread | None = None
     if notification.thread != notifications.TIP:
@@ -74,6 +74,8 @@ async def _recipients(
             return []  # The patient was erased meanwhile.
         if not thread.is_shared and thread.representative is None:
             return [notification.patient]
+    elif await deaths.has_died(context.session, context.database, [notification.patient]):
+        return []
 
     def representatives(state: StateReader) -> list[bytes]:
         return [
