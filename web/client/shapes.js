@@ -452,7 +452,7 @@ export const state = {
   "agreements.agreement": ["400cafa3a67e876ba0", [16], "Agreement"],
   "agreements.expiringids": ["40c67c3a6a62d60857", [16], "ExpiringIds"],
   "allowance": ["7d", [16], "LoadAllowance"],
-  "announced_corrections": ["7a", [16, 16], "AnnounceCorrections"],
+  "announced_corrections": ["22", [16, 16], "AnnounceCorrections"],
   "answers": ["40b25406c3c4c6b291", [16, 1], "Answers"],
   "askedtable": ["40e50b29f44c5e4d26", [16], "AskedTable"],
   "billed": ["406c7b977e090a76f1", [16, 16], "Billed"],

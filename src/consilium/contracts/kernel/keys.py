@@ -112,7 +112,7 @@ WRITTEN: Final = b"+"  # author:16 bundle:16 -> writing.Written, a bundle's basi
 GUEST: Final = b"%"  # door:16 -> guests.Guest, a share link's guest and expiry
 DOOR: Final = b"&"  # guest:16 -> guests.Door, a guest's link key
 VERSION: Final = b"#"  # record:16 -> corrections.Version, a record's earlier and later versions
-ANNOUNCED_CORRECTIONS: Final = b"z"  # author:16 bundle:16 -> standing.AnnounceCorrections
+ANNOUNCED_CORRECTIONS: Final = b'"'  # author:16 bundle:16 -> standing.AnnounceCorrections
 UNFOUNDED: Final = b"-"  # institution:16 -> writing.Unfounded, its recent writes without a basis
 APPLICATION_PREFIX_BYTES: Final = 9
 
