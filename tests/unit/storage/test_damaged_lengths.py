@@ -21,11 +21,12 @@ def rows_of(folder):
 @pytest.fixture
 def folder(tmp_path):
     """Return a store with two rows in a table, which only the manifest names, and two in its log."""
-    for create, rows in ((True, ROWS[:2]), (False, ROWS[2:])):
-        store = LevelKV(tmp_path / "store", create=create)
-        for row in rows:
-            store.write([row], sync=True)
-        store.close()
+    store = LevelKV(tmp_path / "store", create=True)
+    store.write(ROWS[:2], sync=True)
+    store.compact(b"")
+    for row in ROWS[2:]:
+        store.write([row], sync=True)
+    store.close()
     return tmp_path / "store"
 
 
