@@ -3,6 +3,7 @@
 
     scripts/measure_classes.py          the table
     scripts/measure_classes.py --missed the misclassified entries, one per line
+    scripts/measure_classes.py FILE.jsonl [--missed]   how many letters the screen misses, and withholds
     scripts/measure_classes.py DIR...   how the FHIR bundles of these folders are divided into classes
 
 It runs the real classifier on each entry as a separate record. The lists are in `tests/data` and are model-labelled:
@@ -15,6 +16,7 @@ It runs the real classifier on each entry as a separate record. The lists are in
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import sys
@@ -26,6 +28,7 @@ from typing import Any, Final
 
 from consilium.formats.csv_reader import read_table
 from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.classification.table import network_table
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
 LISTS: Final = PROJECT / "tests" / "data"
@@ -219,9 +222,53 @@ def missed() -> Iterator[str]:
     yield from ordinary_entries("tuned").others
 
 
+def letter_classes(letter: Mapping[str, Any]) -> tuple[str, ...]:
+    """Classify a letter with `text`, `type`, `department` and `age` as an unlabelled DocumentReference."""
+    patient = {"resourceType": "Patient", "birthDate": f"{2025 - int(letter['age'])}-01-01"}
+    attachment = {"contentType": "text/plain", "data": base64.b64encode(letter["text"].encode()).decode()}
+    document = {
+        "resourceType": "DocumentReference",
+        "type": {"text": letter["type"]},
+        "date": "2025-07-01T12:00:00Z",
+        "content": [{"attachment": attachment}],
+        "context": {"practiceSetting": {"text": letter["department"]}},
+    }
+    resources = [SourcedResource(None, patient), SourcedResource(None, document)]
+    return classify(resources, network_table().with_screening(True))[1].names
+
+
+def measure_letters(path: Path) -> dict[str, Share]:
+    """Measure the screen on a JSON Lines file of letters. A letter without `categories` is ordinary."""
+    missed_share, withheld_share, incomplete_share = Share(), Share(), Share()
+    for line in filter(str.strip, path.read_text(encoding="utf-8").split("\n")):
+        letter = json.loads(line)
+        names, expected_names = letter_classes(letter), set(letter["categories"]) - {"general"}
+        description = f"{letter['id']}: expected {sorted(expected_names)}, found {list(names)}"
+        if expected_names:
+            missed_share.add(names != ("general",), description)
+            incomplete_share.add(expected_names <= set(names), description)
+        else:
+            withheld_share.add(names == ("general",), description)
+    return {
+        "sensitive letters missed": missed_share,
+        "ordinary letters withheld": withheld_share,
+        "sensitive letters that lack one of their categories": incomplete_share,
+    }
+
+
+def letters_report(path: Path, *, lists_errors: bool) -> Iterator[str]:
+    """Yield a line for each error rate of the screen, followed by its letters if `lists_errors` is set."""
+    for name, share in measure_letters(path).items():
+        yield f"{name}: {len(share.others)} of {share.total} ({1 - share.ratio:.1%})"
+        yield from (f"  {description}" for description in share.others if lists_errors)
+
+
 if __name__ == "__main__":
     folders = [Path(argument) for argument in sys.argv[1:] if argument != "--missed"]
-    if folders:
+    if folders and all(path.suffix == ".jsonl" for path in folders):
+        for letters_file in folders:
+            print("\n".join(letters_report(letters_file, lists_errors="--missed" in sys.argv)))
+    elif folders:
         print(
             "| bundles of | records | classes | allergies in the general class |\n| --- | --- | --- | --- |"
         )

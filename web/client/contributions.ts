@@ -8,7 +8,7 @@ import type { Session } from "./session.js";
 
 const UPLOAD_TIMEOUT_MS = 300_000;
 /** The HL7 security labels of each sensitivity category, by which consent conditions select records. */
-const LABELS: Record<string, string[]> = {
+export const SECURITY_LABELS: Record<string, string[]> = {
   general: ["N"], psychiatry: ["R", "PSY"], "substance-use": ["R", "SUD"], hiv: ["R", "HIV"], reproductive: ["R", "SEX"],
   genetics: ["R", "GDIS"], violence: ["R", "SDV"], "adolescent-confidential": ["R", "ADOL"], restricted: ["R"],
 };
@@ -40,7 +40,7 @@ export async function contribute(session: Session, { patient, bundle, category, 
   const operations: [string, object][] = [];
   for (const [position, { id: record, header, payload }] of records.entries()) {
     const context = { chain_id: session.chainId, record, compartment, epoch, author: patient };
-    const { bytes, anchor, envelope } = sealRecord(session.wallet, { context, point, custodianKeys }, { ...header, labels: LABELS[category] }, payload);
+    const { bytes, anchor, envelope } = sealRecord(session.wallet, { context, point, custodianKeys }, { ...header, labels: SECURITY_LABELS[category] }, payload);
     const request = await signRequest(session, { institution, method: "records.upload", patient, body: bytes });
     await session.rpc.call("records.upload", request, { timeoutMs: UPLOAD_TIMEOUT_MS });
     operations.push(["contributions.add", { record, compartment, also, epoch, bundle, position, count: records.length, anchor, envelope }]);

@@ -120,10 +120,18 @@ class ImportDriver:
             Refused: `database.*` or a ledger error.
         """
         await self._revisions.resolve(patient, changes, class_map, None)
+        if self._journal:
+            await self._journal.note_care(patient, changes)
         if changes.payloads:
             await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
         elif self._journal:
             await self._journal.observe(patient, changes)
+
+    async def reclassify(
+        self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None
+    ) -> None:
+        """Record new versions that inherit no category from the versions that they replace. Raises as `write`."""
+        await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
 
     async def _read(self, record_ids: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """Return the content of the institution's own records, with None for those that cannot be read."""

@@ -80,6 +80,7 @@ async def import_bundle(
     earlier: Mapping[str, tuple[int, ...]] | None = None,
     again: bool = False,
     node: Path | None = None,
+    screen_letters: bool = False,
 ) -> Recorded:
     """Import one patient's FHIR data as the session's institution.
 
@@ -94,6 +95,8 @@ async def import_bundle(
         save: Must durably store the wallet with its new compartment secrets. Needed only for a new patient.
         partial: Skip invalid entries instead of failing.
         classification: The contents of the institution's `classification_file`.
+        screen_letters: Classify letters by their text, as the setting `[intake] screen_letters` does. You must tell
+            patients with a standing consent yourself.
         earlier: `sensitive` from the patient's earlier imports.
         again: Record every entry as new, without reading the chart for duplicates and earlier versions.
         node: The folder of the institution's node. Pass it if other sources write to the same chart. The import then
@@ -107,6 +110,7 @@ async def import_bundle(
             for a new patient without `save`, `records.other_custodian`, `database.*`, or a ledger error.
     """
     table = network_table() if classification is None else extended_table(classification)
+    table = table.with_screening(screen_letters)
     skipped_problems = Problems()
     parsed_bundle = await asyncio.to_thread(read_chart, bundle, skipped_problems if partial else None)
     prepared, sensitive_classes = await _classify_bundle(session, parsed_bundle, table, earlier)

@@ -35,11 +35,14 @@ from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSP
 from consilium.ingest import enrolment
 from consilium.ingest.chart_import import ChartImport, QueuedRun
 from consilium.ingest.chart_journal import ChartJournal
+from consilium.ingest.classification.letters import LETTER_TYPES, is_letter
+from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_import
+from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, send_notice
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.discarded_records import may_have_lost_blocks
@@ -53,6 +56,7 @@ from consilium.ingest.matching.patient_matching import (
     PatientMatcher,
 )
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.repair.letters import LetterPlan, LetterStep, plan_letters
 from consilium.ingest.repair.originals import plan_repair
 from consilium.ingest.repair.plan import RepairPlan
 from consilium.ingest.validation.bundle import Bundle
@@ -294,6 +298,7 @@ class Intake:
         self._session = Session(rpc, genesis, institution)
         self._class_map_cache = class_map_cache
         self._lease = lease
+        self._vaults = tuple(vaults)
         self._accounts = accounts
         self._journal = journal
         self._other_custodians = dict(other_custodians or {})
@@ -431,6 +436,17 @@ class Intake:
     ) -> FileImportResult:
         lacks_basis = False
 
+        async def open_and_notify() -> ClassMap | None:
+            class_map = await open_account()
+            has_letters = any(entry.resource_type in LETTER_TYPES for entry in file.bundle.entries)
+            if (
+                self._classifier.table.screens_letters
+                and has_letters
+                and await asyncio.to_thread(self._has_letter, file)
+            ):
+                await send_notice(self._session, patient, self._vaults)
+            return class_map
+
         async def open_account() -> ClassMap | None:
             nonlocal lacks_basis
             if wallet is not None:
@@ -449,7 +465,7 @@ class Intake:
                 patient,
                 file.bundle,
                 partial(self._classifier.classify, file.bundle, patient, author),
-                open_account,
+                open_and_notify,
                 include_duplicates=include_duplicates,
                 progress=progress,
                 source=str(file.path),
@@ -495,10 +511,7 @@ class Intake:
         Raises:
             Refused: `database.*`, `wallet.*` or a ledger error.
         """
-        wallet = None
-        if not isinstance(self._accounts, ExternalAccount):
-            wallet = await asyncio.to_thread(self._accounts.patient, PatientKey(patient.hex()))
-            wallet = None if await self._is_claimed(wallet) else wallet
+        wallet = await self._managed_wallet(patient)
         async with self._lease(patient):
             await self._charts.catch_up(patient, wallet)
             index = await asyncio.to_thread(self._charts.index, patient)
@@ -512,6 +525,48 @@ class Intake:
                 await self._classifier.note_served_ids(patient, plan.changes)
                 await self._driver.write(patient, plan.changes, class_map)
         return plan
+
+    async def reclassify_letters(self, patient: bytes, step: LetterStep) -> LetterPlan:
+        """Screen a chart's restricted letters, and return their new categories.
+
+        Every step but `preview` tells a patient who has a standing consent. `apply` also records the new categories,
+        unless her notice period is still running. The accounts and errors are as for `repair`.
+        """
+        wallet = await self._managed_wallet(patient)
+        async with self._lease(patient):
+            await self._charts.catch_up(patient, wallet)
+            index = await asyncio.to_thread(self._charts.index, patient)
+            class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
+            plan = await plan_letters(self._session, patient, index, self._classifier, class_map)
+            is_due = step == "apply" and bool(plan.letters) and not plan.waits_until_ms
+            if step == "preview" or not (plan.needs_notice or is_due):
+                return plan
+            if wallet is not None:
+                await writing.invite(Session(self._rpc, self._genesis, wallet), self._session.identity)
+            if plan.needs_notice:
+                await send_notice(self._session, patient, self._vaults)
+                plan.needs_notice, plan.waits_until_ms = (
+                    False,
+                    await self._session.tip_ms() + NOTICE_PERIOD_MS,
+                )
+            else:
+                await self._classifier.note_served_ids(patient, plan.changes)
+                await self._driver.reclassify(patient, plan.changes, class_map)
+                plan.is_applied = True
+        return plan
+
+    async def _managed_wallet(self, patient: bytes) -> Wallet | None:
+        """Return a patient's wallet if the institution still manages it."""
+        if isinstance(self._accounts, ExternalAccount):
+            return None
+        wallet = await asyncio.to_thread(self._accounts.patient, PatientKey(patient.hex()))
+        return None if await self._is_claimed(wallet) else wallet
+
+    def _has_letter(self, file: ValidatedFile) -> bool:
+        resources = (parse(entry.raw) for entry in file.bundle.entries if entry.resource_type in LETTER_TYPES)
+        return any(
+            is_letter(resource) and is_document(resource, self._classifier.table) for resource in resources
+        )
 
     def _match(self, file: ValidatedFile) -> tuple[MatchedPatient, Wallet | ExternalAccount]:
         owner = self._matcher.owner(file)

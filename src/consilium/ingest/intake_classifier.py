@@ -8,8 +8,9 @@ from collections.abc import Iterable
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.strict_json import parse_validated
-from consilium.ingest.classification.classifier import Author
+from consilium.ingest.classification.classifier import Author, Classified, classify
 from consilium.ingest.classification.links import SourcedResource, links_of, named_classes, plain_reference
+from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.deduplication import DeduplicationResult
@@ -115,14 +116,7 @@ class ImportClassifier:
     def classify(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
         """Classify a bundle's entries in the calling thread, using the categories of the patient's earlier imports."""
         sourced_resources = _sourced(bundle.entries)
-        references = (
-            link
-            for sourced_resource in sourced_resources
-            for link in links_of(sourced_resource.resource, self.table)
-        )
-        classes_by_reference = self._earlier_classes.by_reference(
-            patient, references
-        ) | self._run_classes_by_patient.get(patient, {})
+        classes_by_reference = self._linked_classes(patient, sourced_resources)
         resources = [sourced_resource.resource for sourced_resource in sourced_resources]
         if bundle.beside is not None:
             birth_date = parse_validated(bundle.beside.raw).get("birthDate", birth_date)
@@ -134,6 +128,20 @@ class ImportClassifier:
             resources=resources,
             obeys=True,
             birth_date=birth_date,
+        )
+
+    def classify_stored(
+        self, bundle: Bundle, patient: bytes, author: Author, birth_date: str, screens_letters: bool
+    ) -> list[Classified]:
+        """Classify stored records again in the calling thread, with or without the screening of letters."""
+        resources, table = _sourced(bundle.entries), self.table.with_screening(screens_letters)
+        return classify(resources, table, author, self._linked_classes(patient, resources), birth_date)
+
+    def _linked_classes(self, patient: bytes, resources: list[SourcedResource]) -> dict[str, tuple[int, ...]]:
+        resources = with_message_visits(resources) if self.table.screens_letters else resources
+        references = (link for _, resource in resources for link in links_of(resource, self.table))
+        return self._earlier_classes.by_reference(patient, references) | self._run_classes_by_patient.get(
+            patient, {}
         )
 
 

@@ -20,6 +20,7 @@ from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
 from consilium.formats.fhir.strict_json import parse_validated
 from consilium.ingest.classification.classifier import NOT_PART2, Author, Classified, authors_of, classify
 from consilium.ingest.classification.contained import extract_contained
+from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.validation.bundle import Bundle, Entry
@@ -122,9 +123,10 @@ def header_of(
     """Build an entry's record header. `references_by_url` maps the bundle's fullUrls to `Type/id`."""
     full_url, resource_id = entry.full_url or "", entry.resource_id or ""
     period = data_period(resource)
+    screened_labels = [SCREENED_LABEL] if classification.is_screened else []
     labels = [
         label
-        for label in (classification.confidentiality, *classification.labels)
+        for label in (classification.confidentiality, *classification.labels, *screened_labels)
         if len(label) <= LABEL_CHARS_MAX
     ]
     authors = [references_by_url.get(reference, reference) for reference in authors_of(resource)]
@@ -142,7 +144,7 @@ def header_of(
         labels=tuple(labels[:LABELS_MAX]),
         authors=_tags(authors),
         related=_tags(related_references),
-        is_cut=len(classification.labels) >= len(labels)
+        is_cut=len(classification.labels) + len(screened_labels) >= len(labels)
         or len(labels) > LABELS_MAX
         or max(len(authors), len(related_references)) > REFERENCES_MAX,
     )

@@ -29,6 +29,7 @@ from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
 from consilium.ingest.classification.classifier import classify, is_withheld_by_label
+from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.links import SourcedResource, links_of
 from consilium.ingest.classification.table import Table
 from consilium.ingest.matching.deduplication import DeduplicationResult, RecordCopy, UnresolvedChange
@@ -277,7 +278,8 @@ class RevisionResolver:
             if is_withheld_by_label(resource, self._table):
                 return set()
             resource = {name: part for name, part in resource.items() if name != "meta"}
-        (classification,) = classify([SourcedResource(None, resource)], self._table)
+        table = self._table.with_screening(SCREENED_LABEL in previous_version.header.labels)
+        (classification,) = classify([SourcedResource(None, resource)], table)
         content_categories = set(classification.classes) - {GENERAL}
         compartment_count = 1 + len(ledger_record.also)
         is_sorted = compartment_count < len(SENSITIVE)

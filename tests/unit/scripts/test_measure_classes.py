@@ -62,3 +62,9 @@ def test_the_accuracy_table_has_a_row_for_each_topic():
     assert [line.split(" | ")[0].strip("| ") for line in lines[2 : 2 + len(measure.KINDS)]] == list(
         measure.KINDS
     )
+
+
+def test_the_screen_meets_its_targets_on_the_development_letters() -> None:
+    shares = measure.measure_letters(measure.LISTS / "letters.jsonl")
+    assert shares["sensitive letters missed"].ratio >= 0.98
+    assert shares["ordinary letters withheld"].ratio >= 0.9

@@ -7,6 +7,7 @@ import { Part } from "../parts/part.js";
 import { save } from "../pages/records-saving.js";
 import type { ClinicianSource } from "../records/clinician-source.ts";
 import "../records/unconfirmed-actions.ts";
+import "../records/withhold.ts";
 import type { ChartContext, PortalEntry, PortalItem } from "./context.ts";
 import { attachments } from "./attachments.ts";
 import { entryFacts, entryHeading, itemHeading, resultTable, sourceText, type Markup } from "./lines.ts";
@@ -109,7 +110,8 @@ export function entryDetails(context: ChartContext, entry: PortalEntry, withResu
     ${isEditable ? html`<p class="erase"><a href="#/correct/${source.patient}/${entry.recordId}">${t("chart.edit")}</a></p>` : nothing}
     ${context.audience === "patient" && context.source.reader !== "relative" && !link ? html`<p class="erase">
       ${entry.record.isPatientSupplied ? nothing : html`<a href="#/corrections/${entry.recordId}">${t("chart.correct")}</a> · `}
-      <a href="#/erase/${entry.recordId}">${t("records.erase")}</a></p>` : nothing}`;
+      <a href="#/erase/${entry.recordId}">${t("records.erase")}</a></p>
+      <cs-withhold .source=${context.source} .entry=${entry}></cs-withhold>` : nothing}`;
 }
 
 /** Renders a record as a list item. */

@@ -102,6 +102,7 @@ class Form extends Part {
     const sensitive = facts.isOwn ? facts.compartments.filter((one) => !facts.general.includes(one)) : [];
     return html`<fieldset><legend>${t("sharing.form.what")}</legend>
       ${facts.general.map((one) => box(one, true))}
+      <p class="soft">${t("sharing.form.letters")}</p>
       ${sensitive.length ? html`<details ?open=${this.wantsSensitive}><summary>${t("sharing.form.sensitive")}</summary>
         ${this.wantsSensitive ? html`<p>${t("sharing.form.requested")}</p>` : nothing}
         ${sensitive.map((one) => box(one, this.wantsSensitive))}

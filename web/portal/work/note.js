@@ -13,6 +13,7 @@ import { LOGGED_OUT } from "../parts/refusal.js";
 import { clinicianSource } from "../records/clinician-source.ts";
 import { SourceController } from "../records/controller.ts";
 import "../records/release.ts";
+import "./note-categories.ts";
 import { ELSEWHERE, Keeper } from "./note-keeper.js";
 import { banner, entitle, patientOf } from "./patient.js";
 
@@ -97,7 +98,8 @@ class Note extends Page {
       require(this.keeper.kept?.text === this.text, "rpc.unreachable", this.shift.fhir.base); // what is recorded is what stands here
       // Who heard no answer records again: the same note is there once.
       const note = documentOf(this.whose.id, this.shift, this.keeper.kept, this.chart?.encounter);
-      this.isShown = await record(this.shift.fhir, note, this.whose.purpose);
+      const meta = await this.querySelector("cs-note-categories").metaFor(this.text);
+      this.isShown = await record(this.shift.fhir, { ...note, ...(meta && { meta }) }, this.whose.purpose);
       this.identifier = note.identifier[0].value;
       await this.source.refresh();
       this.recordedMs = Date.now();
@@ -123,11 +125,12 @@ class Note extends Page {
     const isElsewhere = this.#isElsewhere;
     return html`${heading}
       <form class="note" @submit=${(event) => this.#record(event)}>
-        <p class="chart-notice">${t("note.restricted")} ${this.source.hasWriteBasis ? nothing : t("note.unconfirmed")}</p>
+        ${this.source.hasWriteBasis ? nothing : html`<p class="chart-notice">${t("note.unconfirmed")}</p>`}
         <label>${t("note.label", { name: name || short(id) })}
           <textarea rows="12" required autofocus .value=${this.text} ?disabled=${this.busy} aria-describedby="note-kept"
             @input=${(event) => this.#type(event.target.value)} @blur=${() => this.keeper.flush()}></textarea></label>
         <p class="hint" id="note-kept" role="status">${this.keeping ? t(`note.${this.keeping}`) : t("note.keeps")}</p>
+        <cs-note-categories .fhir=${this.shift.fhir} .text=${this.text}></cs-note-categories>
         ${isElsewhere ? errorCallout(html`<p>${t("note.elsewhere")}</p>
           <button type="button" class="quiet" @click=${() => this.#join()}>${t("note.join")}</button>`) : nothing}
         ${OVER.has(refusal?.code) ? errorCallout(html`<p>${t("note.over")}</p>

@@ -166,7 +166,7 @@ class ChartBuilder:
         self._observation("vital-signs", "85354-9", "Blood pressure", {"component": components})
 
     def letter(self, title: str, text: str) -> None:
-        """Add a consultation note that its author has released as general."""
+        """Add a consultation note without a security label, as a hospital's system sends it."""
         attachment = {
             "contentType": "text/plain",
             "title": title,
@@ -174,7 +174,6 @@ class ChartBuilder:
         }
         self.add(
             "DocumentReference",
-            meta={"security": [{"system": f"{TERMINOLOGY}/v3-Confidentiality", "code": "N"}]},
             status="current",
             type=concept(LOINC, "11488-4") | {"text": title},
             subject=self.patient,

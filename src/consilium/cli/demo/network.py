@@ -39,6 +39,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import create_cluster, open_cluster, start_cluster
 
+SETTINGS: Final = {"intake": {"screen_letters": True}}
 STEPS: Final = 3 * len(HOSPITALS) + 1
 """The number of steps in the progress bar: three per hospital (keys, stores, start), plus one for launching the
 processes.
@@ -94,7 +95,13 @@ async def _create_and_run_story(
             update_bar(next(step_numbers, STEPS), STEPS)
 
         await asyncio.to_thread(
-            create_cluster, folder, len(HOSPITALS), network=NETWORK, names=HOSPITALS, progress=step
+            create_cluster,
+            folder,
+            len(HOSPITALS),
+            network=NETWORK,
+            names=HOSPITALS,
+            settings=SETTINGS,
+            progress=step,
         )
         payloads, _ = await asyncio.gather(asyncio.to_thread(_chart), _start_nodes(folder, step))
     story = Story(folder, teller).tell(payloads)
@@ -123,12 +130,14 @@ async def _start_nodes(folder: Path, progress: Callable[[str], None]) -> None:
 
 def _chart() -> dict[int, tuple[Payload, ...]]:
     """Return each hospital's validated and classified records. The required modules take a second to import."""
+    from consilium.ingest.classification.table import network_table
     from consilium.ingest.payloads import prepare
     from consilium.ingest.validation.bundle import parse_bundle
 
     today = date.fromtimestamp(wall_ms() / 1000)
     bundles = {HOME: chart.at_st_anna(today), SECOND_AUTHOR: chart.at_northgate(today)}
-    return {author: prepare(parse_bundle(bundle)).payloads for author, bundle in bundles.items()}
+    table = network_table().with_screening(True)
+    return {author: prepare(parse_bundle(bundle), table).payloads for author, bundle in bundles.items()}
 
 
 def _print_address(folder: Path, teller: Teller, interruption: Interruption) -> None:

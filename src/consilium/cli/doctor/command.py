@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -15,11 +16,16 @@ from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger import compiled
 from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
     from consilium.cli.doctor.finding import Finding
 
 EPILOG = example("consilium doctor demo/node-0")
+LETTERS_ADVICE = (
+    "Recommended: turn on intake.screen_letters, because an ordinary consent does not cover this institution's "
+    "letters. Tell your patients first (docs/guides/operators/letters.md)."
+)
 
 
 @reported_lookup
@@ -38,11 +44,15 @@ def doctor(
     from consilium.cli.doctor.examination import examine
     from consilium.cli.doctor.examined import ExaminedNode
 
-    findings = examine(ExaminedNode(folder))
+    node = ExaminedNode(folder)
+    findings = examine(node)
     finding_values = [finding.value for finding in findings]
     json_output = {"folder": str(folder), "findings": finding_values, "compiled": compiled.loops is not None}
     report.result(json_output, partial(print_findings, findings))
     report.note(compiled.describe())
+    with suppress(Refused, OSError):  # A finding already reports a configuration that cannot be read.
+        if not node.config.intake.screen_letters:
+            report.note(LETTERS_ADVICE)
     if findings:
         raise typer.Exit(ExitStatus.REFUSED)
 

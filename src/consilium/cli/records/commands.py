@@ -13,6 +13,7 @@ MODULES: Final = {
     "read": ("read",),
     "move": ("move",),
     "repair": ("repair",),
+    "reclassify": ("reclassify",),
     "writing": ("order", "confirm", "hide", "correct"),
     "files": ("send", "contribute"),
 }

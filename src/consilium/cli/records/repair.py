@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 
 import typer
 from rich.console import Console
@@ -21,6 +21,7 @@ from consilium.cli.context.nodes import Target, config_of, target
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
+    from consilium.ingest.intake import Intake
     from consilium.ingest.repair.plan import RepairPlan
 
 VALUE_CHARS_MAX: Final = 120
@@ -29,6 +30,8 @@ EXAMPLE: Final = example(
     "consilium records repair --node demo/node-0",
     "consilium records repair --node demo/node-0 --patient 5b0c… --apply",
 )
+
+_Plan = TypeVar("_Plan")
 
 app = group()
 
@@ -63,19 +66,32 @@ def repair(
 async def _repair_charts(
     node: Target, patient: bytes | None, *, apply: bool
 ) -> tuple[list[RepairPlan], dict[bytes, Refused]]:
+    from consilium.ingest.matching.deduplication import DeduplicationResult
+    from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+
+    senders = SenderProfiles.of(config_of(node))
+
+    async def repair_chart(intake: Intake, account: bytes) -> RepairPlan:
+        return replace(await intake.repair(account, senders, apply=apply), changes=DeduplicationResult())
+
+    return await process_charts(node, patient, repair_chart)
+
+
+async def process_charts(
+    node: Target, patient: bytes | None, process: Callable[[Intake, bytes], Awaitable[_Plan]]
+) -> tuple[list[_Plan], dict[bytes, Refused]]:
+    """Call `process` for one patient, or for all of the institution's. Return the results and the failures."""
     # These modules are slow to import, and `--help` does not need them.
     from consilium.cli.records.import_run import open_journal
     from consilium.database import wallet_folder
     from consilium.database.managed_wallets import ManagedWallets
     from consilium.ingest.classification.institution_table import table_of
     from consilium.ingest.intake import Intake
-    from consilium.ingest.matching.deduplication import DeduplicationResult
     from consilium.ingest.queue.accounts import Accounts
     from consilium.ingest.queue.import_leases import import_lease
-    from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 
     config, institution = config_of(node), node.institution()
-    senders, classification_table = SenderProfiles.of(config), table_of(config)
+    classification_table = table_of(config)
     plans, failures = [], {}
     with open_journal(node, institution) as journal:
         database = journal.database
@@ -90,8 +106,7 @@ async def _repair_charts(
                     intake = Intake(
                         rpc, genesis, institution, wallets, journal, table=classification_table, lease=lease
                     )
-                    plan = await intake.repair(account, senders, apply=apply)
-                    plans.append(replace(plan, changes=DeduplicationResult()))
+                    plans.append(await process(intake, account))
                 except Refused as refusal:
                     if patient is not None or refusal.code == "rpc.unreachable":
                         raise

@@ -37,6 +37,7 @@ from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral
 from consilium.gateway.charts.whole_compartments import read_whole_compartments
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ledger.errors import Refused
@@ -676,7 +677,9 @@ def _chart_records(
                 notice=opened_record.notice,
                 is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
-                categories=_categories(record_line, opened_record.payload, general_compartments)
+                categories=_categories(
+                    record_line, opened_record.payload, general_compartments, header.labels
+                )
                 if general_compartments
                 else None,
             )
@@ -685,7 +688,7 @@ def _chart_records(
 
 
 def _categories(
-    record_line: RecordLine, payload: bytes, general_compartments: Collection[bytes]
+    record_line: RecordLine, payload: bytes, general_compartments: Collection[bytes], labels: Collection[str]
 ) -> frozenset[int] | None:
     """Return a record's sensitivity categories, or None if its content does not explain each of its compartments.
 
@@ -695,7 +698,8 @@ def _categories(
         return frozenset({GENERAL})
     try:
         resource = msgspec.json.decode(payload, type=dict[str, Any])
-        (classification,) = classify([SourcedResource(None, resource)], network_table())
+        table = network_table().with_screening(SCREENED_LABEL in labels)
+        (classification,) = classify([SourcedResource(None, resource)], table)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None
     categories = frozenset(classification.classes) - {GENERAL}

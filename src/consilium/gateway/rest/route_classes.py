@@ -22,6 +22,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/apps/permissions",
         "/smart/shift",
         "/staff/patients",
+        "/staff/note-categories",
         "/staff/people",
         "/staff/review/access",
         # The start page requests these for all users. Their handlers leave out what the roles do not allow.

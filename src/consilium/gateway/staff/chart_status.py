@@ -42,6 +42,7 @@ from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.releasable import releasable_documents
 from consilium.gateway.staff.routes import ROOT, person
+from consilium.ingest.classification.table import Table, network_table
 from consilium.ledger.errors import Refused
 
 MARK_BYTES: Final = 16
@@ -58,6 +59,7 @@ def routes(
     charts: OpenCharts,
     shared_charts: SharedCharts | None = None,
     tables: TableCache | None = None,
+    classification_table: Table | None = None,
 ) -> list[web.RouteDef]:
     """Return the chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution.
     `tables` has the drug tables that give the medications' ingredients.
@@ -123,7 +125,9 @@ def routes(
         drug_tables = await tables.current() if tables else None
         return private_json_response(
             {
-                **await asyncio.to_thread(_contents, chart_read, institution, drug_tables),
+                **await asyncio.to_thread(
+                    _contents, chart_read, institution, drug_tables, classification_table or network_table()
+                ),
                 "scope": {
                     "general": _coverage(scope, scope.general, is_limited),
                     "sensitive": _coverage(scope, scope.sensitive, is_limited),
@@ -155,7 +159,9 @@ def chart_fingerprint(chart: OpenChart) -> str:
     return digest.hexdigest()
 
 
-def _contents(chart_read: ReadChart | None, institution: bytes, tables: Tables | None) -> dict[str, Any]:
+def _contents(
+    chart_read: ReadChart | None, institution: bytes, tables: Tables | None, classification_table: Table
+) -> dict[str, Any]:
     """Return the chart's fingerprint, its medications' ingredients, and three lists of readable records.
 
     The lists hold the sensitive records, the documents that the institution could relabel as normal, and the records
@@ -175,7 +181,9 @@ def _contents(chart_read: ReadChart | None, institution: bytes, tables: Tables |
     sensitive_ids = sorted(record_id.hex() for record_id in chart_read.sensitive)
     releasable_ids = [
         record_id.hex()
-        for record_id in releasable_documents(chart_read.chart, chart_read.sensitive, institution)
+        for record_id in releasable_documents(
+            chart_read.chart, chart_read.sensitive, institution, classification_table
+        )
     ]
     return {
         "mark": chart_fingerprint(chart_read.chart),

@@ -9,21 +9,24 @@ sensitive record that it was written for.
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Any, Final
 
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.links import is_document
-from consilium.ingest.classification.table import network_table
+from consilium.ingest.classification.table import Table
+
+_PDF_START: Final = "JVBER"
+"""The beginning of a PDF file in Base64."""
 
 
 def releasable_documents(
-    chart: OpenChart, sensitive_ids: Collection[bytes], institution: bytes
+    chart: OpenChart, sensitive_ids: Collection[bytes], institution: bytes, table: Table
 ) -> list[bytes]:
     """Return the record ids of the documents that would stop being sensitive if labelled N (normal). This is
     CPU-heavy.
     """
-    table = network_table()
     label = {"security": [{"system": table.confidentiality_system, "code": "N"}]}
     restricted_entries = [
         entry for entry in chart if entry.author == institution and entry.record in sensitive_ids
@@ -33,7 +36,9 @@ def releasable_documents(
         return is_document(entry.resource, table) and not entry.resource["meta"].get("security")
 
     relabelled_resources = [
-        SourcedResource(None, {**entry.resource, "meta": label} if is_candidate(entry) else entry.resource)
+        SourcedResource(
+            None, _without_pdf({**entry.resource, "meta": label} if is_candidate(entry) else entry.resource)
+        )
         for entry in restricted_entries
     ]
     return [
@@ -43,3 +48,12 @@ def releasable_documents(
         )
         if is_candidate(entry) and classification.classes == (GENERAL,)
     ]
+
+
+def _without_pdf(value: Any) -> Any:
+    """Return a copy with empty PDF files, because reading them would delay every opening of the chart."""
+    if isinstance(value, dict):
+        return {name: _without_pdf(child) for name, child in value.items()}
+    if isinstance(value, list):
+        return [_without_pdf(child) for child in value]
+    return "" if isinstance(value, str) and value.startswith(_PDF_START) else value

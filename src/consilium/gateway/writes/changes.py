@@ -42,6 +42,7 @@ from consilium.gateway.writes.store import (
 )
 from consilium.gateway.writes.targets import TargetFinder
 from consilium.gateway.writes.validation import require_valid, require_well_formed
+from consilium.ingest.classification.institution_table import network_table_of
 from consilium.ingest.queue.api import AcceptedBatch, Change, Companion, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.readers import reference_names
 from consilium.ingest.readers.resource_checks import ValidatedResource
@@ -72,6 +73,7 @@ class ResourceWriter:
         self._sender_ids = sender_ids
         self._pending_writes = sender_ids.writes
         self._finder = finder
+        self._table = network_table_of(self._pending_writes.store.database.config)
         self._is_shared = is_shared
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
@@ -124,7 +126,7 @@ class ResourceWriter:
         self, requester: FhirRequester, steps: Sequence[Step], validations: Sequence[ValidatedResource | None]
     ) -> list[WriteResult]:
         if isinstance(requester.scopes, RoleScopes):
-            await asyncio.to_thread(require_categories, requester.access, steps)
+            await asyncio.to_thread(require_categories, requester.access, steps, self._table)
         has_subject = any(planned_step.record and not planned_step.is_shared for planned_step in steps)
         changes = [
             (step, change)

@@ -10,13 +10,14 @@ from consilium.appkit.policy.operations import OperationClass
 from consilium.contracts.kernel.classes import CLASSES, GENERAL
 from consilium.gateway.writes.steps import Step
 from consilium.ingest.classification.classifier import SourcedResource, classify
-from consilium.ingest.classification.table import network_table
+from consilium.ingest.classification.letters import has_author_choice
+from consilium.ingest.classification.table import Table
 
 
-def require_categories(access: Access, steps: Sequence[Step]) -> None:
+def require_categories(access: Access, steps: Sequence[Step], table: Table) -> None:
     """Check both the new and the replaced version of each resource. This is CPU-heavy.
 
-    Moving a resource out of a sensitive category also needs the action `release`.
+    Moving a resource out of a sensitive category, or overruling the screen of letters, also needs the action `release`.
 
     Raises:
         Refused: `policy.denied`.
@@ -27,17 +28,21 @@ def require_categories(access: Access, steps: Sequence[Step]) -> None:
         if previous is not None:
             is_queued = step.before is not None and step.before.accepted is not None
             old_categories = previous.categories or (
-                _categories_of(previous.resource) if is_queued else frozenset(CLASSES)
+                _categories_of(previous.resource, table) if is_queued else frozenset(CLASSES)
             )
         if step.deletes:
             access.require(OperationClass.DELETE, step.kind, old_categories)
         elif step.record:
-            new_categories = _categories_of(step.value)
+            new_categories = _categories_of(step.value, table)
             access.require(OperationClass.WRITE, step.kind, old_categories | new_categories)
             if new_categories == {GENERAL} and old_categories - {GENERAL}:
                 access.require(OperationClass.RELEASE, step.kind, old_categories)
+            if has_author_choice(step.value):
+                suggested_categories = _categories_of({**step.value, "meta": {}}, table)
+                if removed_categories := suggested_categories - new_categories - {GENERAL}:
+                    access.require(OperationClass.RELEASE, step.kind, removed_categories)
 
 
-def _categories_of(resource: Mapping[str, Any]) -> frozenset[int]:
-    (classification,) = classify([SourcedResource(None, resource)], network_table())
+def _categories_of(resource: Mapping[str, Any], table: Table) -> frozenset[int]:
+    (classification,) = classify([SourcedResource(None, resource)], table)
     return frozenset(classification.classes)

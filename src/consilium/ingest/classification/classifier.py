@@ -10,8 +10,8 @@ Each rule can add categories:
 6. *link*: the categories of what the resource was ordered or written for, transitively (`links`).
 7. *minor*: some categories are also confidential to an adolescent patient.
 8. *free-text*: a document is restricted unless a label, its type or a non-keyword rule settles it. Keywords can
-only
-   restrict it further. Uncoded text that does not name a concept is also restricted.
+   only restrict it further. Uncoded text that does not name a concept is also restricted. If the table screens
+   letters (`letters`), a letter is restricted only if it has an unread part.
 
 Everything else is general. Allergies and intolerances stay general unless a label or the law requires otherwise,
 because hiding one can be fatal. To err on the side of privacy, a listed code counts in any element.
@@ -32,6 +32,7 @@ from consilium.contracts.kernel.classes import (
     SUBSTANCE_USE,
 )
 from consilium.formats.fhir.values import parts
+from consilium.ingest.classification.letters import LetterScreen, Screening, is_letter
 from consilium.ingest.classification.links import (
     SourcedResource as SourcedResource,
     is_document,
@@ -40,10 +41,12 @@ from consilium.ingest.classification.links import (
     plain_reference,
     targets,
 )
+from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.table import CODE_OF, Table, network_table
 from consilium.ingest.classification.texts import is_name, is_timestamp, names_allergy, texts_of
 from consilium.ingest.classification.word_search import sensitive_words
 from consilium.ingest.validation.periods import data_period, moment
+from consilium.runtime.clock import network_ms
 
 CONFIDENTIALITY: Final = ("U", "L", "M", "N", "R", "V")
 """Codes of v3-Confidentiality, from unrestricted to very restricted."""
@@ -91,6 +94,7 @@ class Classified:
     confidentiality: str
     labels: tuple[str, ...]
     reasons: tuple[Reason, ...]
+    is_screened: bool = False
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -125,6 +129,8 @@ class _Evidence:
     confidentiality: str | None = None
     labelled: bool = False
     links: tuple[str, ...] = ()
+    screening: Screening | None = None
+    letter_keywords: Mapping[int, str] = field(default_factory=dict)
 
     def add(self, rule: str, classes: Iterable[int], evidence_text: str, *, firm: bool = True) -> None:
         category_codes = tuple(sorted(classes))
@@ -148,10 +154,12 @@ def classify(
     gives one. `imported_classes` has, for each resource, the categories that it keeps from another network.
     """
     table = table or network_table()
+    resources = with_message_visits(resources) if table.screens_letters else resources
     evidence_list = [_Evidence() for _ in resources]
     for evidence, classes in zip(evidence_list, imported_classes, strict=False):
         evidence.add("label", classes, "its category in the exporting network")
     has_part2 = author != NOT_PART2
+    letters_by_file = _screen_letters(evidence_list, resources, table) if table.screens_letters else {}
     for evidence, sourced_resource in zip(evidence_list, resources, strict=True):
         _by_content(evidence, sourced_resource.resource, table)
         if has_part2:
@@ -161,6 +169,9 @@ def classify(
     for evidence, sourced_resource in zip(evidence_list, resources, strict=True):
         _by_age(evidence, sourced_resource.resource, table, born_ms)
         _by_free_text(evidence, sourced_resource.resource, table)
+    for file_index, letter_indexes in letters_by_file.items():
+        for letter_index in letter_indexes:
+            _inherit(evidence_list[file_index], evidence_list[letter_index], "the letter that it belongs to")
     return [_final_classification(evidence) for evidence in evidence_list]
 
 
@@ -185,7 +196,11 @@ def _final_classification(evidence: _Evidence) -> Classified:
         (stated_level or minimum_level, minimum_level if is_sensitive else "U"), key=CONFIDENTIALITY.index
     )
     return Classified(
-        tuple(sorted(classes)), level, tuple(dict.fromkeys(evidence.labels)), tuple(evidence.reasons)
+        tuple(sorted(classes)),
+        level,
+        tuple(dict.fromkeys(evidence.labels)),
+        tuple(evidence.reasons),
+        is_screened=is_sensitive and evidence.screening is not None,
     )
 
 
@@ -203,12 +218,39 @@ def _by_content(evidence: _Evidence, resource: Mapping[str, Any], table: Table) 
         for system, code in _codings(objects):
             if classes := classes_of(system, code):
                 evidence.add("code", classes, f"{system}|{code}")
-        _by_keywords(evidence, resource, table)
+        if evidence.screening is None:
+            _by_keywords(evidence, resource, table)
         if not link_elements(resource, table).isdisjoint(elements):
             evidence.links = links_of(resource, table)
     is_restricted = evidence.confidentiality in _RESTRICTING
     if is_restricted and not evidence.classes:
         evidence.add("confidentiality", [RESTRICTED], f"confidentiality {evidence.confidentiality}")
+    # A letter's keywords come last, so that they add to the sender's restriction instead of replacing it.
+    for category, keyword in evidence.letter_keywords.items():
+        evidence.add("word", [category], keyword, firm=False)
+
+
+def _screen_letters(
+    evidence_list: Sequence[_Evidence], resources: Sequence[SourcedResource], table: Table
+) -> dict[int, list[int]]:
+    """Screen each letter. Return the positions of the letters that each separately stored file belongs to."""
+    letter_indexes = [index for index, (_, resource) in enumerate(resources) if is_letter(resource)]
+    if not letter_indexes:
+        return {}
+    screen = LetterScreen(resources)
+    letters_by_file: dict[int, list[int]] = {}
+    for index in letter_indexes:
+        evidence, letter = evidence_list[index], resources[index].resource
+        if is_document(letter, table):
+            evidence.screening = screen.screen(letter)
+            categories = screen.origin_categories(letter) | evidence.screening.categories
+        else:  # A report with structured results keeps the rules for laboratory reports, but its files are searched.
+            categories = screen.screen_files(letter).categories
+        evidence.letter_keywords = categories
+        for file_index in screen.file_indexes(letter):
+            letters_by_file.setdefault(file_index, []).append(index)
+            evidence_list[file_index].screening = screen.screen_files(resources[file_index].resource)
+    return letters_by_file
 
 
 def _by_keywords(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
@@ -402,6 +444,8 @@ def _by_age(evidence: _Evidence, resource: Mapping[str, Any], table: Table, born
     protected_classes = evidence.classes & {CODE_OF[name] for name in table.minor.classes}
     period = data_period(resource) if protected_classes else None
     at_ms = period.start_ms if period is not None else None
+    if at_ms is None and protected_classes and evidence.screening is not None:
+        at_ms = network_ms()  # An undated letter is taken to be current.
     if at_ms is None:
         return
     age_years = int((at_ms - born_ms) / DAY_MS / _YEAR_DAYS)
@@ -411,6 +455,10 @@ def _by_age(evidence: _Evidence, resource: Mapping[str, Any], table: Table, born
 
 def _by_free_text(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     resource_type = str(resource.get("resourceType"))
+    if evidence.screening is not None:
+        if evidence.screening.unread and not evidence.labelled and not _has_cleared_type(resource, table):
+            evidence.add("free-text", [RESTRICTED], f"not read: {evidence.screening.unread}")
+        return
     if (
         evidence.labelled
         or evidence.firm
@@ -420,7 +468,10 @@ def _by_free_text(evidence: _Evidence, resource: Mapping[str, Any], table: Table
         return
     if not evidence.classes and any(map(_is_nameless, map(resource.get, _CONCEPTS))):
         evidence.add("free-text", [RESTRICTED], f"{resource_type}: text without a code")
-    elif is_document(resource, table):
-        document_type = resource.get("type") if resource_type != "DiagnosticReport" else resource.get("code")
-        if not any(table.is_cleared(system, code) for system, code in codings_of(document_type)):
-            evidence.add("free-text", [RESTRICTED], resource_type)
+    elif is_document(resource, table) and not _has_cleared_type(resource, table):
+        evidence.add("free-text", [RESTRICTED], resource_type)
+
+
+def _has_cleared_type(document: Mapping[str, Any], table: Table) -> bool:
+    document_type = document.get("code" if document.get("resourceType") == "DiagnosticReport" else "type")
+    return any(table.is_cleared(system, code) for system, code in codings_of(document_type))

@@ -17,6 +17,8 @@ from consilium.ingest.classification.table import Table
 
 _TYPE_AND_ID: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_history/[^/]+)?$")
 """Matches the type and id at the end of a reference, on any server."""
+VISIT_NUMBER: Final = "visit-number"
+"""The prefix of the name by which a screened letter from HL7 v2 refers to an earlier visit."""
 
 
 class SourcedResource(NamedTuple):
@@ -74,6 +76,8 @@ def names_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
         return []
     names = [] if full_url is None else [full_url, plain_reference(full_url)]
     names += [f"{resource_type}/{identifier}"] if isinstance(identifier, str) else []
+    if table.screens_letters and resource_type == "Encounter":
+        names += [f"{VISIT_NUMBER}|{number.get('value')}" for number in parts(resource.get("identifier"))]
     return names + _identifiers(resource.get("identifier"))
 
 

@@ -99,8 +99,12 @@ class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Table:
     """The merged classification table, indexed for lookup. Categories are numeric codes here, not names."""
 
-    def __init__(self, *table_files: TableFile) -> None:
+    def __init__(self, *table_files: TableFile, screens_letters: bool = False) -> None:
         """Merge the network's table and extensions. Raises Refused `classification.bad_table`."""
+        self._table_files = table_files
+        self._counterpart: Table | None = None
+        self.screens_letters = screens_letters
+        """Whether a letter's text decides its categories (`[intake] screen_letters`)."""
         self.confidentiality_system = table_files[0].confidentiality_system
         self.sensitivity_system = table_files[0].sensitivity_system
         self.minor = table_files[0].minor
@@ -143,6 +147,13 @@ class Table:
         self._listed_systems = {*self._prefixes, *(system for system, _ in (*self._codes, *self._cleared))}
         self.classes_of_code = lru_cache(_REMEMBERED_CODES)(self._classes_of_code)
         """Returns the categories of a system and code, or an empty set if the code is not listed."""
+
+    def with_screening(self, screens_letters: bool) -> Table:
+        """Return this table with the screening of letters turned on or off."""
+        if screens_letters == self.screens_letters:
+            return self
+        self._counterpart = self._counterpart or Table(*self._table_files, screens_letters=screens_letters)
+        return self._counterpart
 
     def label_of(self, class_: int) -> str | None:
         """Return a sensitivity label that means exactly this category, or None for the general category."""

@@ -217,6 +217,99 @@ def _spellings(phrase: str) -> Iterator[list[str]]:
 @cache
 def lexicon() -> Lexicon:
     """Return the network's keyword index."""
-    raw = files("consilium.ingest.classification").joinpath("sensitive_words.json").read_bytes()
-    words = msgspec.json.decode(raw, type=WordsFile)
+    return Lexicon(msgspec.json.decode(_read("sensitive_words.json"), type=WordsFile))
+
+
+def _read(file_name: str) -> bytes:
+    return files("consilium.ingest.classification").joinpath(file_name).read_bytes()
+
+
+class LetterWordsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The schema of `letter_words.toml`, whose comments explain each key."""
+
+    classes: dict[str, str]
+    ordinary: str
+    too_broad: str
+    fragments: dict[str, str]
+    harmless: list[str]
+    revealing: dict[str, list[str]]
+    denial: str
+    deniable: str
+    scope_end: str
+    denied_hint: str
+    ambiguous: list[tuple[str, str]]
+    hints: dict[str, list[str]]
+    department_name: str
+    department_codes: dict[str, str]
+    common_words: str
+    foreign_words: str
+
+
+class LetterWords(NamedTuple):
+    """The compiled patterns and word sets of `letter_words.toml`."""
+
+    harmless: re.Pattern[str]
+    revealing: dict[int, re.Pattern[str]]
+    denial: re.Pattern[str]
+    deniable: re.Pattern[str]
+    scope_end: re.Pattern[str]
+    denied_hint: re.Pattern[str]
+    ambiguous: list[tuple[re.Pattern[str], re.Pattern[str]]]
+    hints: dict[int, list[re.Pattern[str]]]
+    department_name: re.Pattern[str]
+    department_codes: dict[str, int]
+    common_words: frozenset[str]
+    foreign_words: frozenset[str]
+
+
+@cache
+def _letter_words_file() -> LetterWordsFile:
+    return msgspec.toml.decode(_read("letter_words.toml"), type=LetterWordsFile)
+
+
+@cache
+def letter_lexicon() -> Lexicon:
+    """Return the keyword index for letters, which extends the network's. Other records never use it."""
+
+    def split(phrases: str) -> list[str]:
+        return [phrase.strip() for phrase in re.split(r"[;\n]", phrases) if phrase.strip()]
+
+    words, additions = (
+        msgspec.json.decode(_read("sensitive_words.json"), type=WordsFile),
+        _letter_words_file(),
+    )
+    too_broad = set(split(additions.too_broad))
+    for phrases_by_language in (*words.classes.values(), words.ordinary):
+        for phrases in phrases_by_language.values():
+            phrases[:] = [phrase for phrase in phrases if phrase not in too_broad]
+    for name, added_phrases in additions.classes.items():
+        words.classes[name]["en"] += split(added_phrases)
+    words.ordinary["en"] += split(additions.ordinary)
     return Lexicon(words)
+
+
+@cache
+def letter_words() -> LetterWords:
+    """Return the patterns and word sets for letters."""
+    words, codes = _letter_words_file(), {name: code for code, name in NAMES.items()}
+
+    def compile_any(patterns: list[str]) -> re.Pattern[str]:
+        source = "|".join(f"(?:{pattern})" for pattern in patterns)
+        for name, fragment in words.fragments.items():
+            source = source.replace(f"<{name}>", f"(?:{fragment})")
+        return re.compile(rf"(?<!\w)(?:{source})(?!\w)", re.IGNORECASE)
+
+    return LetterWords(
+        compile_any(words.harmless),
+        {codes[name]: compile_any(patterns) for name, patterns in words.revealing.items()},
+        compile_any([words.denial]),
+        compile_any([words.deniable]),
+        compile_any([words.scope_end]),
+        compile_any([words.denied_hint]),
+        [(compile_any([term]), compile_any([context])) for term, context in words.ambiguous],
+        {codes[name]: [compile_any([hint]) for hint in hints] for name, hints in words.hints.items()},
+        re.compile(words.department_name, re.IGNORECASE),
+        {code: codes[name] for name, listed in words.department_codes.items() for code in listed.split()},
+        frozenset(words.common_words.split()),
+        frozenset(words.foreign_words.split()),
+    )

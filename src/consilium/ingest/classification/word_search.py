@@ -60,21 +60,22 @@ _WORD: Final = re.compile(rf"[^\W_]+(?:{_JOINT}[^\W_]+)*|[,\n]|[.;](?!\d)")
 
 def sensitive_words(text: str) -> Mapping[int, str]:
     """Map each sensitivity category found in the text (a `contracts.kernel.classes` code) to the matching keyword."""
-    return _classify_short_text(text) if len(text) <= NAME_CHARS_MAX else _classify_text(text)
+    return _classify_short_text(text) if len(text) <= NAME_CHARS_MAX else search_words(text, lexicon())
 
 
 @lru_cache(maxsize=NAMES_CACHED_MAX)
 def _classify_short_text(text: str) -> Mapping[int, str]:
     """Classify a short text, with caching because the same displays recur in thousands of records."""
-    return MappingProxyType(_classify_text(text))
+    return MappingProxyType(search_words(text, lexicon()))
 
 
-def _classify_text(text: str) -> dict[int, str]:
-    tokens = _tokenise(text)
+def search_words(text: str, keyword_index: Lexicon) -> dict[int, str]:
+    """Return the result of `sensitive_words` for a given keyword list."""
+    tokens = _tokenise(text, keyword_index)
     if not tokens.words:
         return {}
     matches_by_kind: dict[PhraseKind, list[PhraseMatch]] = {kind: [] for kind in PhraseKind}
-    for phrase, words_by_position in _find_phrases(tokens, lexicon()):
+    for phrase, words_by_position in _find_phrases(tokens, keyword_index):
         matches_by_kind[phrase.kind].append((phrase, words_by_position))
     ignored_positions = {
         position
@@ -146,8 +147,7 @@ def _negated_positions(
     return negated_positions
 
 
-def _tokenise(text: str) -> _Tokens:
-    keyword_index = lexicon()
+def _tokenise(text: str, keyword_index: Lexicon) -> _Tokens:
     normalised_text = _normalised(text)
     first_words = list(
         islice((word for word in _words(normalised_text) if word[0].isalnum()), _SHOUTED_WORDS_MIN + 1)

@@ -51,7 +51,7 @@ async def plan_repair(
         if version.is_original and version.record in positions
     ]
     originals.sort(key=lambda original: positions[original.record])
-    async for original, own_record in _read(session, originals):
+    async for original, own_record in read_versions(session, originals):
         try:
             if own_record is None:
                 raise Refused("vault.unknown")
@@ -74,16 +74,19 @@ async def plan_repair(
         if version.source in sources and not version.is_original and version.record in positions
     ]
     stored = {
-        version.record: own_record async for version, own_record in _read(session, converted) if own_record
+        version.record: own_record
+        async for version, own_record in read_versions(session, converted)
+        if own_record
     }
     erased_ids = {line.record for line in lines if line.erased}
     await asyncio.to_thread(RepairPlanner(fingerprinter, index, replay, stored, erased_ids).fill, plan)
     return plan
 
 
-async def _read(
+async def read_versions(
     session: Session, versions: Sequence[RecordFingerprint]
 ) -> AsyncIterator[tuple[RecordFingerprint, OwnRecord | None]]:
+    """Yield each version with its decrypted record, or with None if the record cannot be read."""
     for start in range(0, len(versions), READ_AT_ONCE_MAX):
         part = versions[start : start + READ_AT_ONCE_MAX]
         own_records = await in_parts([version.record for version in part], partial(read_own_record, session))

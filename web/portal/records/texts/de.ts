@@ -75,6 +75,12 @@ export default {
 
   "release.prompt": "Dieses Dokument ist geschützt. Sorgeberechtigte können es nicht lesen, und andere Einrichtungen brauchen eine besondere Einwilligung. Geben Sie es frei, wenn es nichts Sensibles enthält.",
   "release.button": "Als allgemein freigeben",
+  "withhold.button": "Diesen Eintrag zurückhalten",
+  "withhold.confirm": "Zurückhalten",
+  "withhold.warning": "Sicherheitswarnungen übersehen diesen Eintrag dann. Zum Beispiel könnte eine Ärztin ein Medikament verordnen, vor dem dieser Eintrag warnt.",
+  "withhold.effect": "Andere Krankenhäuser und Praxen können ihn nicht mehr lesen und sehen, dass Ihre Akte unvollständig ist. Sie, Ihre Vertretung, die verfassende Einrichtung und Notfallpersonal können ihn weiter lesen. Andere Einträge können dasselbe erwähnen.",
+  "withhold.done": "Dieser Eintrag wird zurückgehalten.",
+  "withhold.undo": "Bei Ihren Einwilligungen können Sie das rückgängig machen.",
   "release.done": "Freigegeben. Wer die allgemeinen Unterlagen lesen darf, kann jetzt auch dieses Dokument lesen.",
   "release.unconfirmed": "Freigegeben. Wer die allgemeinen Unterlagen lesen darf, kann jetzt auch dieses Dokument lesen. Es gilt als unbestätigt, bis die betroffene Person oder ihre Vertretung es bestätigt.",
   "release.sensitive": "Dieses Dokument bleibt geschützt, weil es ein sensibles Thema erwähnt, als vertraulich gekennzeichnet ist oder zu einem sensiblen Eintrag gehört.",

@@ -8,7 +8,8 @@ from typing import Final, Literal
 
 import msgspec
 
-from consilium.client.crypto.obligations import seal_conditions
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.crypto.obligations import facts_of, seal_conditions
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
 from consilium.client.custody import institutions
 from consilium.client.custody.fanout import send_to_all
@@ -31,6 +32,8 @@ FOREVER: Final = UINT_MAX
 """The end time of a consent that lasts until it is revoked."""
 EVERYTHING: Final = "everything"
 """Selects all of a patient's compartments, including the sensitive ones."""
+WITHHELD_PURPOSES: Final = ("HMARKT", "HOPERAT", "HPAYMT", "HRESCH", "PUBHLTH", "TREAT")
+"""Every purpose except the patient's own requests."""
 
 
 async def grant(
@@ -145,6 +148,42 @@ async def grant_provisions(
         if unconfirmed_custodians:
             on_undelivered(unconfirmed_custodians)
     return consent_id, committed
+
+
+async def withhold(session: Session, record: bytes, header: HeaderFields) -> tuple[bytes, Committed]:
+    """Withhold one of the patient's records, with its later versions, from other institutions.
+
+    Alerts then miss the record. Its author, the patient, her representatives and emergency access can still read it.
+    Revoke the returned consent to share the record again.
+
+    Args:
+        session: The patient's session.
+        record: The record's id.
+        header: The record's decrypted header.
+
+    Returns:
+        The denial's id and the committed transaction.
+
+    Raises:
+        Refused: `erasure.unknown_record` if the record is unknown or has no name, and as `grant_provisions`.
+    """
+    anchored_record = await session.state(records.RECORDS, record)
+    if anchored_record is None or not (names := facts_of(anchored_record.author, header).instances):
+        raise Refused(
+            "erasure.unknown_record", f"record {record.hex()} is unknown, or has neither a URL nor an id"
+        )
+    provision = consent.Provision(
+        depth=0,
+        effect=consent.DENY,
+        actors=None,
+        purposes=list(WITHHELD_PURPOSES),
+        compartments=None,
+        not_before=0,
+        not_after=FOREVER,
+        conditional=True,
+    )
+    condition = Condition(0, instances=list(names), institutions=[anchored_record.author])
+    return await grant_provisions(session, [provision], conditions=[condition])
 
 
 async def _store_conditions(rpc: RpcClient, sealed_conditions: bytes) -> bool:

@@ -1,0 +1,80 @@
+"""Find the sensitivity categories of a letter's prose, with the letters' own keywords and a wider scope of negation.
+
+For example, "denies low mood, anxiety or suicidal thoughts" names no category, but "denies chest pain, takes
+sertraline" does. A denial covers a list of findings, and ends at a verb or a contrast. It never covers a medicine or
+a service, because "no longer takes lithium" and "not seen by psychiatry" reveal the topic.
+
+A letter that describes a topic without naming it gets the category from two different hints, such as "tearful" and
+"no pleasure".
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from consilium.ingest.classification.word_list import letter_lexicon, letter_words
+from consilium.ingest.classification.word_search import search_words
+
+HINTS_MIN: Final = 2
+_WRAPPED_LINE: Final = re.compile(r"(?<=[a-z,]) ?\n ?(?=[a-z])")
+_SENTENCE_END: Final = re.compile(
+    r"(?<![ .][A-Za-z])(?<!\bDr)(?<!\bMr)(?<!\bMs)(?<!\bMrs)[.!?](?=\s|$)|;|\n ?\n"
+)
+_SPACES: Final = re.compile(r"[^\S\n]+")
+_LIST_SEPARATOR: Final = re.compile(
+    r"(,? (?:or|nor|and|oder|und|ou|ni|et|o|y|né|nem) |, ?|(?<!\bh)/)", re.IGNORECASE
+)
+_ALTERNATIVE: Final = re.compile(r"\b(?:or|nor|oder|ou|ni|o|né|nem)\b", re.IGNORECASE)
+_LIST_DENIAL: Final = re.compile(r"den|neg|nieg", re.IGNORECASE)
+_ITEM_WORDS_MAX: Final = 5
+
+
+def letter_categories(text: str) -> dict[int, str]:
+    """Map each sensitivity category of a letter's text to the keyword that shows it. This is CPU-heavy."""
+    words = letter_words()
+    text = _WRAPPED_LINE.sub(" ", _SPACES.sub(" ", text.replace("\r\n", "\n").replace("\r", "\n")))
+    text = text.replace("\u2019", "'")
+    for term, context in words.ambiguous:
+        if term.search(text) and context.search(text):
+            text = term.sub(",", text)
+    sentences = [
+        words.harmless.sub(",", words.denial.sub(_without_denied, sentence))
+        for sentence in _SENTENCE_END.split(text)
+    ]
+    categories: dict[int, str] = {}
+    for sentence in dict.fromkeys(sentences):
+        # The search treats a text of one word as a name, and would then take "top" for an abbreviation.
+        categories = search_words(f"{sentence} 0", letter_lexicon()) | categories
+    asserted_text = ".\n".join(sentences)
+    for category, pattern in words.revealing.items():
+        if category not in categories and (match := pattern.search(asserted_text)):
+            categories[category] = match[0]
+    undenied_text = words.denied_hint.sub(",", asserted_text)
+    for category, patterns in words.hints.items():
+        hints = [
+            match[0]
+            for pattern in patterns
+            if category not in categories and (match := pattern.search(undenied_text))
+        ]
+        if len(hints) >= HINTS_MIN:
+            categories[category] = ", ".join(hints)
+    return categories
+
+
+def _without_denied(denial: re.Match[str]) -> str:
+    """Return a denial and the text after it, without the findings that it denies."""
+    words = letter_words()
+    trigger, pieces = denial["trigger"], _LIST_SEPARATOR.split(denial["scope"])
+    # In "no diabetes, depression, asthma", the patient may well have depression.
+    covers_list = _LIST_DENIAL.match(trigger) or _ALTERNATIVE.search(denial["scope"])
+    position = 0
+    while position < len(pieces):
+        if position and not covers_list and "," in pieces[position - 1]:
+            break
+        if words.deniable.fullmatch(pieces[position].strip(" )")):
+            pieces[position] = ","
+        elif len(pieces[position].split()) > _ITEM_WORDS_MAX or words.scope_end.search(pieces[position]):
+            break
+        position += 2
+    return f"{trigger} {''.join(pieces[:position])}{words.denial.sub(_without_denied, ''.join(pieces[position:]))}"

@@ -1,0 +1,251 @@
+"""Screen a letter: find its categories from its text, files, type and department, and report what was not read.
+
+For example, a discharge summary in a PDF file that says "Stop ramipril" has no category and no unread part, so the
+classifier makes it general. The same summary with a scanned page has an unread part, and stays restricted.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from threading import Lock
+from typing import Any, Final
+
+from consilium.formats.fhir.values import parts
+from consilium.ingest.classification.file_text import (
+    TEXT_CHARS_MAX,
+    TOO_LONG,
+    FileText,
+    read_file,
+    read_markup,
+)
+from consilium.ingest.classification.languages import is_supported_tag, is_supported_text
+from consilium.ingest.classification.letter_search import letter_categories
+from consilium.ingest.classification.links import SourcedResource, plain_reference
+from consilium.ingest.classification.texts import NAME_CHARS_MAX, is_timestamp, texts_of
+from consilium.ingest.classification.word_list import letter_words
+from consilium.ingest.readers.original import ORIGINAL_TITLE
+
+LETTER_TYPES: Final = frozenset(
+    {"ClinicalImpression", "Composition", "DiagnosticReport", "DocumentReference"}
+)
+SCREENED_LABEL: Final = "screened"
+"""The header label of a sensitive letter that was screened. It tells a reader which rules explain its categories."""
+AUTHOR_CHOICE_SYSTEM: Final = "urn:consilium:categories-chosen"
+"""The system of the tag by which an author replaces the categories of a note's text with the note's labels. Its code
+is the SHA-256 hash of the file, so the choice does not carry over to an edited text.
+"""
+FILES_MAX: Final = 20
+FILES_CACHED_MAX: Final = 1_024
+_ATTACHMENT_ELEMENTS: Final = frozenset(
+    {"attachment", "presentedForm", "valueAttachment", "contentAttachment"}
+)
+_ORIGIN_ELEMENTS: Final = (
+    *("assessor", "attester", "authenticator", "author", "custodian", "performer", "resultsInterpreter"),
+    *("context", "encounter", "location", "organization", "serviceProvider"),
+)
+_DEPARTMENT_ELEMENTS: Final = (
+    "category",
+    "facilityType",
+    "practiceSetting",
+    "serviceType",
+    "specialty",
+    "type",
+)
+_PLACE_TYPES: Final = ("HealthcareService", "Location", "Organization")
+
+
+@dataclass(slots=True)
+class Screening:
+    """The categories that a letter's text shows, each with its keyword, and a description of an unread part."""
+
+    categories: dict[int, str] = field(default_factory=dict)
+    unread: str = ""
+
+    def include(self, other: Screening) -> None:
+        """Add the result for another part of the same letter."""
+        self.categories = other.categories | self.categories
+        self.unread = self.unread or other.unread
+
+
+_screenings_by_digest: Final[dict[bytes, Screening]] = {}
+"""The results for recent files, because a write is classified at the gateway and again in the queue."""
+_cache_lock: Final = Lock()
+
+
+def is_letter(resource: Mapping[str, Any]) -> bool:
+    """Return whether the screen applies. It does not apply to the stored original of an HL7 v2 or C-CDA import."""
+    return resource.get("resourceType") in LETTER_TYPES and not any(
+        attachment.get("title") == ORIGINAL_TITLE
+        for content in parts(resource.get("content"))
+        for attachment in parts(content.get("attachment"))
+    )
+
+
+class LetterScreen:
+    """Screens the letters among one patient's resources, which may refer to each other. Methods block."""
+
+    def __init__(self, resources: Sequence[SourcedResource]) -> None:
+        self._resources = resources
+        self._indexes_by_name: dict[str, list[int]] = {}
+        for index, (full_url, resource) in enumerate(resources):
+            for name in {
+                plain_reference(full_url or ""),
+                f"{resource.get('resourceType')}/{resource.get('id')}",
+            }:
+                self._indexes_by_name.setdefault(name, []).append(index)
+
+    def screen(self, letter: Mapping[str, Any]) -> Screening:
+        """Screen a letter's own elements and its files."""
+        screening = self.screen_files(letter)
+        if has_author_choice(letter):
+            screening = Screening()
+        elements = list(_elements(letter))
+        narratives = [read_markup(str(element["div"])) for _, element in elements if "div" in element]
+        texts = [text for text in texts_of(_without_content(letter)) if not is_timestamp(text)]
+        prose = [text for text in texts if len(text) > NAME_CHARS_MAX or text == letter.get("conclusion")]
+        prose += [narrative.text for narrative in narratives]
+        unread_part = next((narrative.unread for narrative in narratives if narrative.unread), "")
+        screening.include(_screen_text(FileText("\n\n".join(prose), unread_part)))
+        names = "\n\n".join(dict.fromkeys(text for text in texts if len(text) <= NAME_CHARS_MAX))
+        screening.include(_screen_text(FileText(names), is_prose=False))
+        for _, element in elements:
+            if isinstance(language := element.get("language"), str) and not is_supported_tag(language):
+                screening.include(Screening(unread=f"text in the language {language}"))
+        return screening
+
+    def screen_files(self, resource: Mapping[str, Any]) -> Screening:
+        """Screen the files that a resource contains or refers to."""
+        screening, files = Screening(), []
+        for name, element in _elements(resource):
+            if "data" in element and "dimensions" not in element:
+                files.append(element)
+            elif name in _ATTACHMENT_ELEMENTS and "url" in element:
+                targets = self._resolve(element["url"], resource)
+                if not targets or any("data" not in target for target in targets):
+                    screening.unread = "a file that is stored elsewhere"
+                files += [target for target in targets if "data" in target]
+        if len(files) > FILES_MAX:
+            screening.unread = f"more than {FILES_MAX} files"
+        for file in files[:FILES_MAX]:
+            screening.include(_screen_file(str(file.get("contentType", "")), str(file["data"])))
+        return screening
+
+    def file_indexes(self, letter: Mapping[str, Any]) -> list[int]:
+        """Return the positions of the Binary resources that hold a letter's files."""
+        return [
+            index
+            for name, element in _elements(letter)
+            if name in _ATTACHMENT_ELEMENTS and element.get("url")
+            for index in self._indexes_by_name.get(plain_reference(str(element["url"])), ())
+            if self._resources[index].resource.get("resourceType") == "Binary"
+        ]
+
+    def origin_categories(self, letter: Mapping[str, Any]) -> dict[int, str]:
+        """Return the categories of a letter's type, and of the department and the visit that it comes from."""
+        names: list[str] = []
+        categories: dict[int, str] = {}
+        unvisited, visited_ids = [letter], {id(letter)}
+        while unvisited:
+            origin = unvisited.pop()
+            concepts = [concept for name in _DEPARTMENT_ELEMENTS for concept in parts(origin.get(name))]
+            for _, element in _elements(concepts):
+                labels = [
+                    value for key in ("code", "display", "text") if isinstance(value := element.get(key), str)
+                ]
+                names += [label for label in labels if label != element.get("code")]
+                categories |= _department_codes(labels)
+            if origin.get("resourceType") in _PLACE_TYPES:
+                names.append(str(origin.get("name", "")))
+            elif origin.get("resourceType") == "Encounter":
+                names += texts_of(origin)
+            display = str(origin.get("display", ""))
+            # A person's name is not searched, because a doctor may be called Angst.
+            names += [display] if letter_words().department_name.search(display) else []
+            categories |= _department_codes(re.split(r"[,^/]", display)[:1])
+            neighbours = [part for name in (*_ORIGIN_ELEMENTS, "party") for part in parts(origin.get(name))]
+            for neighbour in (*neighbours, *self._resolve(origin.get("reference"), letter)):
+                if id(neighbour) not in visited_ids and neighbour.get("resourceType") != "Patient":
+                    visited_ids.add(id(neighbour))
+                    unvisited.append(neighbour)
+        return letter_categories("\n\n".join(dict.fromkeys(names))[:TEXT_CHARS_MAX]) | categories
+
+    def _resolve(self, reference: Any, container: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+        if not isinstance(reference, str) or not reference:
+            return []
+        if reference.startswith("#"):
+            return [part for part in parts(container.get("contained")) if part.get("id") == reference[1:]]
+        indexes = self._indexes_by_name.get(plain_reference(reference), ())
+        return [self._resources[index].resource for index in indexes]
+
+
+def _department_codes(codes: Sequence[str]) -> dict[int, str]:
+    categories_by_code = letter_words().department_codes
+    return {categories_by_code[code.upper()]: code for code in codes if code.upper() in categories_by_code}
+
+
+def has_author_choice(letter: Mapping[str, Any]) -> bool:
+    """Return whether the author has chosen the categories of exactly this content."""
+    chosen_digests = {
+        tag.get("code")
+        for meta in parts(letter.get("meta"))
+        for tag in parts(meta.get("tag"))
+        if tag.get("system") == AUTHOR_CHOICE_SYSTEM and meta.get("security")
+    }
+    return bool(chosen_digests) and all(
+        hashlib.sha256(_decode(str(element.get("data", ""))) or b"").hexdigest() in chosen_digests
+        for name, element in _elements(letter)
+        if name in _ATTACHMENT_ELEMENTS or "data" in element
+    )
+
+
+def _decode(base64_text: str) -> bytes | None:
+    try:
+        return base64.b64decode("".join(base64_text.split()), validate=True)
+    except ValueError:
+        return None
+
+
+def _screen_file(content_type: str, base64_text: str) -> Screening:
+    digest = hashlib.sha256(f"{content_type}\0{base64_text}".encode(errors="replace")).digest()
+    if (screening := _screenings_by_digest.get(digest)) is not None:
+        return screening
+    content = _decode(base64_text)
+    screening = _screen_text(
+        FileText("", "a damaged file") if content is None else read_file(content_type, content)
+    )
+    with _cache_lock:
+        if len(_screenings_by_digest) >= FILES_CACHED_MAX:
+            del _screenings_by_digest[next(iter(_screenings_by_digest))]
+        _screenings_by_digest[digest] = screening
+    return screening
+
+
+def _screen_text(file_text: FileText, *, is_prose: bool = True) -> Screening:
+    text, unread_part = file_text.text[:TEXT_CHARS_MAX], file_text.unread
+    if len(file_text.text) > TEXT_CHARS_MAX:
+        unread_part = TOO_LONG
+    elif not unread_part and not is_supported_text(text, is_prose=is_prose):
+        unread_part = "text in an unsupported language"
+    return Screening(letter_categories(text), unread_part)
+
+
+def _elements(value: Any, name: str = "") -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield every JSON object in a value, with the name of the element that holds it."""
+    if isinstance(value, dict):
+        yield name, value
+        for child_name, child in value.items():
+            yield from _elements(child, child_name)
+    elif isinstance(value, list):
+        for child in value:
+            yield from _elements(child, name)
+
+
+def _without_content(value: Any) -> Any:
+    """Return a copy without files and narratives, which have readers of their own."""
+    if isinstance(value, dict):
+        return {name: _without_content(child) for name, child in value.items() if name not in ("data", "div")}
+    return [_without_content(child) for child in value] if isinstance(value, list) else value

@@ -1,0 +1,98 @@
+"""Extract the text of one PDF file. `file_text` runs this module as a program, so that it can limit its resources.
+
+The program reads the file from standard input, and writes a JSON object with `text` and `unread` to standard output.
+It imports nothing from Consilium, which keeps its start short.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import logging
+import resource
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from logging.handlers import BufferingHandler
+from typing import Any, Final
+
+from pypdf import PageObject, PdfReader
+from pypdf.generic import DictionaryObject, IndirectObject
+
+MEMORY_BYTES_MAX: Final = 512 * 1024**2
+CPU_S_MAX: Final = 10
+PAGES_MAX: Final = 100
+CURVES_MAX: Final = 200
+"""A page with more curves has a drawing, or text that was converted to outlines."""
+_TEXT_KEYS: Final = ("/Contents", "/RC", "/V", "/Title", "/Subject", "/Keywords", "/Alt", "/ActualText")
+"""The keys that hold the text of comments, form fields, bookmarks and the document's properties."""
+_WARNINGS_MAX: Final = 1_000
+
+
+def read_pdf(content: bytes) -> tuple[str, str]:
+    """Return a PDF file's text, and a description of a part that could not be read, which is empty if there is none."""
+    reader = PdfReader(io.BytesIO(content))
+    if len(reader.pages) > PAGES_MAX:
+        return "", f"a PDF file with more than {PAGES_MAX} pages"
+    texts, unread_parts = [], []
+    for page in reader.pages:
+        page_text, unread_part = _read_page(page)
+        texts.append(page_text)
+        unread_parts.append(unread_part)
+    for dictionary in _dictionaries(reader):
+        if dictionary.get("/Subtype") == "/Image":
+            unread_parts.append("an image or a scanned page")
+        if "/EF" in dictionary or "/XFA" in dictionary or dictionary.get("/Subtype") in ("/Ink", "/Stamp"):
+            unread_parts.append("an embedded file, form or drawing")
+        values = (dictionary[key] for key in _TEXT_KEYS if key in dictionary)
+        texts += [value for value in values if isinstance(value, str)]
+    return "\n\n".join(texts), next(filter(None, unread_parts), "")
+
+
+def _read_page(page: PageObject) -> tuple[str, str]:
+    operators: Counter[bytes] = Counter()
+    text = page.extract_text(visitor_operand_before=lambda operator, *_: operators.update([operator]))
+    if operators[b"INLINE IMAGE"]:
+        return text, "an image or a scanned page"
+    if operators[b"c"] > CURVES_MAX or (operators and not text.strip()):
+        return text, "a drawing or a page without text"
+    return text, ""
+
+
+def _dictionaries(reader: PdfReader) -> Iterator[DictionaryObject]:
+    """Yield every dictionary and stream that the document uses."""
+    visited_numbers: set[int] = set()
+    unvisited: list[Any] = [reader.trailer]
+    while unvisited:
+        pdf_object = unvisited.pop()
+        if isinstance(pdf_object, IndirectObject):
+            if pdf_object.idnum not in visited_numbers:
+                visited_numbers.add(pdf_object.idnum)
+                unvisited.append(pdf_object.get_object())
+        elif isinstance(pdf_object, DictionaryObject):
+            yield pdf_object
+            unvisited += pdf_object.values()
+        elif isinstance(pdf_object, list):
+            unvisited += pdf_object
+
+
+def main() -> None:
+    """Read the file under the resource limits. Any failure ends the process with a status other than 0."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would contain the letter.
+    for limit, value in ((resource.RLIMIT_AS, MEMORY_BYTES_MAX), (resource.RLIMIT_CPU, CPU_S_MAX)):
+        with suppress(ValueError):  # The inherited limit is lower, or the system does not have this one.
+            resource.setrlimit(limit, (value, value))
+    # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
+    warnings = BufferingHandler(_WARNINGS_MAX)
+    warnings.flush = lambda: None  # type: ignore[method-assign]
+    for name in ("pypdf._page", "pypdf._cmap", "pypdf.filters"):
+        logging.getLogger(name).addHandler(warnings)
+    text, unread_part = read_pdf(sys.stdin.buffer.read())
+    json.dump(
+        {"text": text, "unread": unread_part or ("a damaged part" if warnings.buffer else "")}, sys.stdout
+    )
+
+
+if __name__ == "__main__":
+    main()

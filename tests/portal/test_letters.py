@@ -1,0 +1,68 @@
+"""A clinician chooses a note's category, and a patient withholds one letter."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium import sdk
+from consilium.client.wallet import Wallet
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE
+from consilium.contracts.kernel.calendar import DAY_MS
+from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.charts import allergy, document, import_chart, open_document
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
+
+
+async def test_the_author_of_a_note_chooses_its_category(one_node, visitor) -> None:
+    cluster, page = one_node, visitor.page
+    change_config(cluster.nodes[0].path / CONFIG_FILE, {"intake.screen_letters": True}, {})
+    await import_chart(cluster, allergy("Penicillin"))
+    async with endpoint_with(cluster, 0, Wallet.create("Dr Kim", "practitioner")):
+        await log_in(visitor, cluster, 0, "Dr Kim")
+        await visitor.turn_to(f"chart/{cluster.patient.identity.hex()}")
+        await page.get_by_role("button", name="Write a note").click()
+        await page.get_by_text("Category: General").wait_for()
+        await page.get_by_label("Note about").fill("Her neighbour has depression.")
+        await page.get_by_text("Category: mental health").click()
+        await page.get_by_label("mental health").uncheck()
+        await page.get_by_text("Category: General").wait_for()
+        await visitor.look("note-category")
+        await page.get_by_role("button", name="Record in the chart").click()
+        await page.get_by_text("Recorded in the chart").wait_for()
+    await cluster.wait_level()
+    lines = await sdk.records_of(cluster.clients[0], cluster.patient.identity)
+    general_id, _, _ = await sdk.records.general_compartment(cluster.patient, cluster.patient.identity)
+    assert [line.compartment for line in lines] == [general_id] * 3
+
+
+async def test_a_patient_withholds_one_letter(two_nodes, visitor) -> None:
+    cluster, page, ada = two_nodes, visitor.page, two_nodes.patient
+    letters = [
+        document(title, "text/plain", b"Cast for four weeks.") for title in ("Referral", "Wrist letter")
+    ]
+    await import_chart(cluster, allergy("Penicillin"), *letters)
+    clinic = cluster.session(1)
+    await sdk.consent.grant(ada, clinic.identity, ["TREAT"], not_after_ms=await ada.tip_ms() + DAY_MS)
+    await visitor.log_in(cluster, ada.wallet, "records/documents")
+    await (
+        (await open_document(page, "Wrist letter")).get_by_role("button", name="Withhold this record").click()
+    )
+    await page.get_by_role("dialog").get_by_text("Safety alerts will miss this record").wait_for()
+    await page.get_by_role("dialog").get_by_role("button", name="Withhold it").click()
+    await page.get_by_text("This record is withheld.").wait_for()
+    await visitor.turn_to("sharing")
+    await page.get_by_text("Selected records are withheld").wait_for()
+    await cluster.wait_level()
+    for reader, purpose, sees_letter in ((clinic, "TREAT", False), (ada, "PATRQT", True)):
+        chart = await sdk.charts.read_chart(reader, cluster.clients, purpose, ada.identity)
+        content = b"".join(bytes(record.payload) for record in chart)
+        assert b"Referral" in content
+        assert (b"Wrist letter" in content) == sees_letter
+    async with endpoint_with(cluster, 1, Wallet.create("Dr Lee", "practitioner")):
+        doctor = await visitor.somebody_else()
+        await log_in(doctor, cluster, 1, "Dr Lee")
+        await doctor.turn_to(f"chart/{ada.identity.hex()}")
+        await open_document(doctor.page, "Referral")
+        assert await doctor.page.get_by_text("Wrist letter").or_(doctor.page.locator(".refusal")).count() == 0

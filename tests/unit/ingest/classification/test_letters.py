@@ -1,0 +1,222 @@
+"""With `[intake] screen_letters`, an ordinary letter is a general record, and an unread part keeps it restricted."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import zlib
+
+import pytest
+
+from consilium.ingest.classification import file_text
+from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.classification.letters import AUTHOR_CHOICE_SYSTEM
+from consilium.ingest.classification.table import network_table
+from consilium.ingest.payloads import prepare
+from consilium.ingest.readers.input_files import read_chart
+from tests.unit.ingest.sources import hl7
+
+pytestmark = pytest.mark.integration  # A process of its own reads each PDF file.
+
+SCREENING = network_table().with_screening(True)
+ORDINARY, SENSITIVE = "Stop ramipril and metformin.", "She takes Biktarvy for her HIV infection."
+GENERAL, RESTRICTED = ("general",), ("restricted",)
+
+
+def attachment(content, content_type="text/plain"):
+    content = content.encode() if isinstance(content, str) else content
+    return {"contentType": content_type, "data": base64.b64encode(content).decode()}
+
+
+def letter(content, content_type="text/plain", **elements):
+    return {
+        "resourceType": "DocumentReference",
+        "content": [{"attachment": attachment(content, content_type)}],
+        **elements,
+    }
+
+
+def label(code):
+    return {"security": [{"system": SCREENING.confidentiality_system, "code": code}]}
+
+
+def categories(*resources, table=SCREENING):
+    return classify([SourcedResource(None, resource) for resource in resources], table)[0].names
+
+
+def pdf(text, operators=b"", stream=None):
+    """Return a PDF file with one page, whose content is compressed."""
+    stream = stream or zlib.compress(b"BT /F1 12 Tf 50 700 Td (%b) Tj ET %b" % (text.encode(), operators))
+    objects = [
+        b"<</Type/Catalog/Pages 2 0 R>>",
+        b"<</Type/Pages/Kids[3 0 R]/Count 1>>",
+        b"<</Type/Page/Parent 2 0 R/MediaBox[0 0 600 800]/Contents 4 0 R/Resources<</Font<</F1 5 0 R>>>>>>",
+        b"<</Length %d/Filter/FlateDecode>>\nstream\n%b\nendstream" % (len(stream), stream),
+        b"<</Type/Font/Subtype/Type1/BaseFont/Helvetica>>",
+    ]
+    content, offsets = b"%PDF-1.4\n", b""
+    for number, pdf_object in enumerate(objects, 1):
+        offsets += b"%010d 00000 n \n" % len(content)
+        content += b"%d 0 obj\n%b\nendobj\n" % (number, pdf_object)
+    trailer = b"trailer\n<</Size 6/Root 1 0 R>>\nstartxref\n%d\n%%%%EOF" % len(content)
+    return content + b"xref\n0 6\n0000000000 65535 f \n" + offsets + trailer
+
+
+FORMATS = {
+    "text/plain": lambda text: text,
+    "text/plain; charset=utf-16": lambda text: text.encode("utf-16"),
+    "text/html": lambda text: (
+        f"<html><style>p {{margin: 0}}</style><p>{text.replace('HIV', 'H<b>I</b>&#86;')}</p></html>"
+    ),
+    "application/rtf": lambda text: (
+        rf"{{\rtf1\ansi{{\fonttbl{{\f0 Arial;}}}}{{\footer {text}}}Thank you.\par}}"
+    ),
+    "application/cda+xml": lambda text: (
+        f"<ClinicalDocument><section><text>{text}</text></section></ClinicalDocument>"
+    ),
+    "application/pdf": pdf,
+}
+
+
+@pytest.mark.parametrize("content_type", FORMATS)
+def test_the_text_of_each_format_decides(content_type):
+    ordinary_letter = letter(FORMATS[content_type](ORDINARY), content_type)
+    assert categories(ordinary_letter) == GENERAL
+    assert categories(letter(FORMATS[content_type](SENSITIVE), content_type)) == ("hiv",)
+    assert categories(ordinary_letter, table=network_table()) == RESTRICTED
+
+
+UNREAD = {
+    "an image": letter(b"\x89PNG", "image/png"),
+    "a scan in a PDF file": letter(pdf(ORDINARY, b"BI /W 1 /H 1 /BPC 8 /CS /G ID x EI"), "application/pdf"),
+    "a PDF page without text": letter(pdf(""), "application/pdf"),
+    "a damaged PDF file": letter(pdf(ORDINARY)[:200], "application/pdf"),
+    "an image in HTML": letter(f"<p>{ORDINARY}</p><img src='scan.png'>", "text/html"),
+    "an image in RTF": letter(rf"{{\rtf1 {ORDINARY}{{\pict\pngblip 8950}}}}", "text/rtf"),
+    "too much text": letter(ORDINARY + " " * file_text.TEXT_CHARS_MAX),
+    "Polish": letter("Pacjentka leczy się z powodu choroby, która nawraca zimą."),
+    "Finnish": letter("Potilaalla todettiin vaikea masennus viime keväänä."),
+    "one Russian sentence": letter(f"{ORDINARY} She says: у меня депрессия."),
+    "a declared language": letter(ORDINARY, language="tr"),
+    "a link": letter("") | {"content": [{"attachment": {"url": "https://hospital.example/letter.pdf"}}]},
+}
+
+
+@pytest.mark.parametrize("name", UNREAD)
+def test_an_unread_part_keeps_a_letter_restricted_until_staff_clear_it(name):
+    assert categories(UNREAD[name]) == RESTRICTED
+    assert categories(UNREAD[name] | {"meta": label("N")}) == GENERAL
+
+
+@pytest.mark.extended
+def test_a_compressed_bomb_ends_within_the_limits():
+    compressor = zlib.compressobj(1)
+    stream = b"".join(compressor.compress(b"q Q " * 2**20) for _ in range(15)) + compressor.flush()
+    assert categories(letter(pdf("", stream=stream), "application/pdf")) == RESTRICTED
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("Denies low mood, anxiety or suicidal thoughts.", GENERAL),
+        ("Denies chest pain, takes sertraline.", ("psychiatry",)),
+        ("History: no diabetes, depression, asthma.", ("psychiatry",)),
+        ("No improvement in her depression.", ("psychiatry",)),
+        ("She no longer takes lithium.", ("psychiatry",)),
+        ("No fever but low mood.", ("psychiatry",)),
+        ("Suicidal thoughts? No\nDepression: yes", ("psychiatry",)),
+        ("The HIV test was negative.", ("hiv",)),
+        ("She is tearful and feels hopeless.", ("psychiatry",)),
+        ("Sore throat for 3 days. Tonsils red, no exudate. Fluids, paracetamol.", GENERAL),
+        ("She is pregnant, and takes Suboxone.", ("substance-use", "reproductive")),
+    ],
+)
+def test_negations_and_hints(text, expected):
+    assert categories(letter(text)) == expected
+
+
+def test_the_visit_department_type_and_age_add_categories():
+    visit = {"resourceType": "Encounter", "id": "v", "serviceType": {"coding": [{"code": "PSY"}]}}
+    clinic = {"resourceType": "Organization", "id": "o", "name": "HIV clinic"}
+    teenager = {"resourceType": "Patient", "birthDate": "2010-01-01"}
+    assert categories(letter(ORDINARY, context={"encounter": [{"reference": "Encounter/v"}]}), visit) == (
+        "psychiatry",
+    )
+    assert categories(letter(ORDINARY, custodian={"reference": "Organization/o"}), clinic) == ("hiv",)
+    assert categories(letter(ORDINARY, author=[{"display": "Department of Psychiatry"}])) == ("psychiatry",)
+    assert categories(letter(ORDINARY, author=[{"display": "Dr Angst"}])) == GENERAL
+    assert categories(letter(ORDINARY, type={"coding": [{"code": "34788-0"}]})) == ("psychiatry",)
+    assert categories(letter(SENSITIVE, date="2025-06-01T00:00:00Z"), teenager) == (
+        "hiv",
+        "adolescent-confidential",
+    )
+
+
+def test_a_senders_label_is_never_lowered():
+    assert categories(letter(ORDINARY, meta=label("R"))) == RESTRICTED
+    assert categories(letter(SENSITIVE, meta=label("R"))) == ("hiv", "restricted")
+    assert categories(letter(SENSITIVE, meta=label("N"))) == ("hiv",)
+
+
+def test_a_separate_file_shares_the_categories_of_its_letter():
+    file = {"resourceType": "Binary", "id": "f", **attachment(ORDINARY)}
+    document = letter("") | {"content": [{"attachment": {"url": "Binary/f"}}]}
+    assert categories(file) == RESTRICTED
+    assert categories(file, document) == categories(document, file) == GENERAL
+    assert categories(file, document | {"description": "HIV review"}) == ("hiv",)
+    assert categories(document, file | attachment(SENSITIVE)) == ("hiv",)
+
+
+def test_an_authors_choice_applies_only_to_the_text_that_she_saw():
+    text = "Her neighbour has depression."
+    meta = label("N") | {
+        "tag": [{"system": AUTHOR_CHOICE_SYSTEM, "code": hashlib.sha256(text.encode()).hexdigest()}]
+    }
+    assert categories(letter(text, meta=meta)) == GENERAL
+    assert categories(letter(SENSITIVE, meta=meta)) == ("hiv",)
+
+
+def converted_categories(content, resource_type):
+    bundle = read_chart(content.encode(), None)
+    classified = zip(bundle.entries, prepare(bundle, SCREENING).classified, strict=True)
+    return [
+        classification.names for entry, classification in classified if entry.resource_type == resource_type
+    ]
+
+
+@pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
+@pytest.mark.parametrize("value_type", ["TX", "FT", "ED"])
+def test_hl7_letters_are_screened_and_their_originals_stay_restricted(value_type, text, expected):
+    value = f"^application^pdf^Base64^{base64.b64encode(pdf(text)).decode()}" if value_type == "ED" else text
+    obx = f"OBX|1|{value_type}|18842-5^Report^LN||{value}||||||F"
+    document, original = converted_categories(
+        hl7("MDM^T02", 9, f"TXA|1|DS{'|' * 10}D1{'|' * 5}AU", obx), "DocumentReference"
+    )
+    assert document == expected
+    assert original != GENERAL
+    report = hl7("ORU^R01", 9, f"OBR|1||F1|36643-5^Chest X-ray^LN|||202603100600+0000{'|' * 18}F", obx)
+    assert converted_categories(report, "DiagnosticReport") == [expected]
+
+
+@pytest.mark.parametrize("visit", [f"PV1|1|I|PSY^2^1{'|' * 16}V1", f"PV1|1|I{'|' * 8}PSY{'|' * 9}V1"])
+def test_an_hl7_letter_gets_the_category_of_its_ward_or_service(visit):
+    message = hl7(
+        "MDM^T02",
+        9,
+        visit,
+        f"TXA|1|DS{'|' * 10}D1{'|' * 5}AU",
+        f"OBX|1|TX|18842-5^Report^LN||{ORDINARY}||||||F",
+    )
+    assert converted_categories(message, "DocumentReference")[0] == ("psychiatry",)
+
+
+@pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
+def test_the_narrative_of_a_cda_document_is_screened(text, expected):
+    document = f"""<ClinicalDocument xmlns="urn:hl7-org:v3"><id root="1.2.3" extension="1"/>
+    <code code="18842-5" codeSystem="2.16.840.1.113883.6.1"/><title>Discharge summary</title>
+    <effectiveTime value="20260310"/><confidentialityCode code="N" codeSystem="2.16.840.1.113883.5.25"/>
+    <recordTarget><patientRole><id root="1.2.3.4" extension="7"/><patient><name><given>Nora</given>
+    <family>Gale</family></name><birthTime value="19810412"/></patient></patientRole></recordTarget>
+    <component><structuredBody><component><section><title>Course</title><text>{text}</text></section></component>
+    </structuredBody></component></ClinicalDocument>"""
+    assert converted_categories(document, "Composition") == [expected]
