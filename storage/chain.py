@@ -25,7 +25,7 @@ from consilium.ledger.trie import root_hash_of
 from consilium.ledger.trie_proof import TrieProof
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime import disk_errors as faults
-from consilium.storage import pruning, schema
+from consilium.storage import kind_index, pruning, schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.events import (
     EVENT_INDEX_LAST,
@@ -93,6 +93,7 @@ class ChainStore:
             raise
         self._lowest_unpruned = pruning.lowest_kept(store)
         self._base = pruning.base_of(store)
+        self._kinds_indexed_below = kind_index.indexed_below(store)
         self._last_event = Place(self._tip.height, EVENT_INDEX_LAST)
         """A position that no event follows."""
 
@@ -128,7 +129,11 @@ class ChainStore:
         writes.append((schema.at_height(schema.CERTIFICATE, block.height), codec.encode(certificate)))
         with self._write_lock:
             writes += self._state.writes(block.height, outcome.changes, update)
+            is_indexed = self._kinds_indexed_below == block.height
+            if is_indexed:
+                writes += kind_index.height_writes(block.height, outcome.events)
             self._store.write(writes, sync=sync)
+            self._kinds_indexed_below += is_indexed
             self._state.committed(outcome.changes, update)
             self._recent_events.add(block.height, outcome.events)
             if outcome.events:
@@ -150,6 +155,20 @@ class ChainStore:
         with self._write_lock:
             if not self._state.is_warm:
                 self._state.preload()
+
+    def index_kinds(self) -> bool:
+        """Add some older heights to the index of events by kind, and return whether there were any.
+
+        It may run concurrently with `commit`, but not with itself.
+        """
+        tip_height = self._tip.height  # Read this first: a commit raises the mark before the tip.
+        if (first_height := self._kinds_indexed_below) > tip_height:
+            return False
+        writes, mark = kind_index.catch_up_writes(self._store, first_height, tip_height)
+        with self._write_lock:
+            self._store.write(writes, sync=False)
+            self._kinds_indexed_below = mark
+        return True
 
     def prune(self, keep_blocks: int, heights_max: int = pruning.PRUNE_HEIGHTS_MAX) -> int:
         """Prune the payload of heights more than `keep_blocks` below the tip and outside the replay window.
@@ -380,6 +399,13 @@ class ChainStore:
         cached_page = self._recent_events.of_kinds(after, limit, kinds, tip_height)
         return cached_page or read_events_of_kinds(self._store, after, limit, kinds, tip_height)
 
+    def find_events(self, query: kind_index.Query, after: Place, limit: int) -> kind_index.Found:
+        """Search for events of some kinds after a cursor, with bounded work. Raises like `events`."""
+        self._check_after_base(after)
+        return kind_index.search(
+            self._store, query, after, limit, self._kinds_indexed_below, self._tip.height
+        )
+
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
         """Return the events about one 16-byte subject id, such as a patient, after a cursor and in order.
 
@@ -509,6 +535,7 @@ def create_chain(store: KeyValue, block: Block, outcome: Outcome, validators: Va
     update = state.prepare(outcome.changes)
     writes, tip = height_writes(block, [], outcome, update.root_hash, MountainRange())
     writes += state.writes(block.height, outcome.changes, update)
+    writes += kind_index.height_writes(block.height, outcome.events)
     writes.append((schema.FORMAT, schema.format_bytes(schema.STORE_FORMAT)))
     writes.append((schema.VALIDATORS + validators.hash, codec.encode(list(validators.validators))))
     store.write(writes, sync=True)

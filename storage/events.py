@@ -7,6 +7,7 @@ its cursor.
 
 from __future__ import annotations
 
+import itertools
 import struct
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -91,7 +92,7 @@ def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[P
                 return positioned_events
             position = Place(height, index)
             if position >= next_position:
-                positioned_events.append((position, _decode_event(raw)))
+                positioned_events.append((position, decode_event(raw)))
     return positioned_events
 
 
@@ -102,7 +103,7 @@ def read_events_of_kinds(
     scanned position, or the cursor if there are none left. Other kinds are not decoded.
     """
     next_position, last_scanned = _position_after(after), after
-    kind_prefixes = tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)
+    prefixes = kind_prefixes(kinds)
     start_key = schema.event_key(
         next_position.height, next_position.index - next_position.index % EVENTS_PER_ROW
     )
@@ -115,7 +116,7 @@ def read_events_of_kinds(
         skip_count = next_position.index - first_index if height == next_position.height else 0
         raw_events = _row_decoder.decode(row)[max(0, skip_count) :][:remaining_count]
         first_index += max(0, skip_count)
-        matching_events += [_decode_event(raw) for raw in raw_events if raw.startswith(kind_prefixes)]
+        matching_events += [decode_event(raw) for raw in raw_events if raw.startswith(prefixes)]
         if raw_events:
             last_scanned = Place(height, first_index + len(raw_events) - 1)
         remaining_count -= len(raw_events)
@@ -128,34 +129,59 @@ def read_events_of(
     store: KeyValueReader, subject: bytes, after: Place, limit: int
 ) -> list[tuple[Place, Event]]:
     """Return the events about one 16-byte subject id, such as a patient, after a cursor and in order."""
-    positioned_events: list[tuple[Place, Event]] = []
-    limit = min(limit, EVENTS_READ_MAX)
-    loaded_row_key, row = b"", list[bytes]()
-    for position in _subject_positions(store, subject, _position_after(after)):
-        if len(positioned_events) >= limit:
-            break
-        first_index = position.index - position.index % EVENTS_PER_ROW
-        key = schema.event_key(position.height, first_index)
-        if key != loaded_row_key:
-            raw = store.get(key)
-            loaded_row_key, row = key, [] if raw is None else _row_decoder.decode(raw)
-        if position.index - first_index >= len(row):
-            raise InvariantBroken(f"the event {position} is in the index but missing from the store")
-        positioned_events.append((position, _decode_event(row[position.index - first_index])))
-    return positioned_events
+    start = _position_after(after)
+    positioned_events = (
+        (Place(height, index), decode_event(raw))
+        for height, row in index_rows(store, schema.SUBJECT + subject, start.height)
+        for index, raw in raw_events_at(
+            store,
+            height,
+            [index for index in indexes_in(row) if height > start.height or index >= start.index],
+        )
+    )
+    return list(itertools.islice(positioned_events, min(limit, EVENTS_READ_MAX)))
 
 
-def _subject_positions(store: KeyValueReader, subject: bytes, start_position: Place) -> Iterator[Place]:
-    prefix = schema.SUBJECT + subject
-    for key, row in store.iterate(prefix, start=schema.subject_key(subject, start_position.height)):
-        height = int.from_bytes(key[len(prefix) :], "big")
-        for offset in range(0, len(row), _INDEX_BYTES):
-            position = Place(height, int.from_bytes(row[offset : offset + _INDEX_BYTES], "big"))
-            if position >= start_position:
-                yield position
+def index_rows(
+    store: KeyValueReader, prefix: bytes, first_height: int, limit: int | None = None
+) -> Iterator[tuple[int, bytes]]:
+    """Yield the heights and rows of one subject's or one kind's index, from a height on."""
+    for key, row in store.iterate(prefix, start=schema.at_height(prefix, first_height), limit=limit):
+        yield int.from_bytes(key[len(prefix) :], "big"), row
 
 
-def _decode_event(raw: bytes) -> Event:
+def indexes_in(row: bytes) -> Sequence[int]:
+    """Return the indexes of the events that a row of an index lists."""
+    return struct.unpack(f">{len(row) // _INDEX_BYTES}I", row)
+
+
+def raw_events_at(store: KeyValueReader, height: int, indexes: Iterable[int]) -> Iterator[tuple[int, bytes]]:
+    """Yield some encoded events of a height, each with its index. The indexes must ascend."""
+    for row_number, row_indexes in itertools.groupby(indexes, lambda index: index // EVENTS_PER_ROW):
+        raw = store.get(schema.event_key(height, row_number * EVENTS_PER_ROW))
+        row = [] if raw is None else _row_decoder.decode(raw)
+        for index in row_indexes:
+            if index % EVENTS_PER_ROW >= len(row):
+                raise InvariantBroken(
+                    f"the event {Place(height, index)} is in the index but missing from the store"
+                )
+            yield index, row[index % EVENTS_PER_ROW]
+
+
+def raw_heights(store: KeyValueReader, first_height: int) -> Iterator[tuple[int, list[bytes]]]:
+    """Yield each height that has events, from `first_height` on, with all its encoded events."""
+    rows = store.iterate(schema.EVENT, start=schema.event_key(first_height, 0))
+    for height, rows_of_height in itertools.groupby(rows, lambda row: schema.height_in(row[0])):
+        yield height, [raw for _, row in rows_of_height for raw in _row_decoder.decode(row)]
+
+
+def kind_prefixes(kinds: Iterable[str]) -> tuple[bytes, ...]:
+    """Return the bytes with which the encoded events of these kinds begin."""
+    return tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)
+
+
+def decode_event(raw: bytes) -> Event:
+    """Decode a stored event. Raises InvariantBroken if it is damaged."""
     try:
         return _event_decoder.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -55,6 +55,8 @@ EVENT: Final = (
     b"e"  # height:u64 + index of the first:u32 -> [ledger.execution.Event as bytes], EVENTS_PER_ROW of them
 )
 SUBJECT: Final = b"l"  # subject:16 + height:u64 -> indexes of its events there, u32 each (local index)
+KIND: Final = b"w"  # length:u8 + kind + has one subject:u8 + height:u64 -> indexes of its events, u32 each
+KINDS_INDEXED: Final = b"z"  # -> height:u64: the lowest height that KIND lacks (storage.kind_index)
 
 # --- snapshot staging (storage.staging); deleted once the store is complete -------------------------------------------
 SYNC_FORMAT: Final = b"f"  # -> STORE_FORMAT:u32 of the program that started the download
@@ -69,7 +71,7 @@ CHAIN_KINDS: Final = {
     "state": (STATE, ROOT, UNDO),
     "trie": (BRANCH, BUCKET, MOVES),
     "history": (HISTORY, VALIDATORS, SET_CHANGE),
-    "events": (EVENT, SUBJECT),
+    "events": (EVENT, SUBJECT, KIND),
 }
 """The key prefixes of the chain store, grouped by the categories in disk usage reports."""
 
@@ -139,6 +141,12 @@ def event_key(height: int, index: int) -> bytes:
 def subject_key(subject: bytes, height: int) -> bytes:
     """Return the database key of the index entry for a 16-byte subject's events at a height."""
     return SUBJECT + subject + height.to_bytes(8, "big")
+
+
+def kind_prefix(kind: str, has_single_subject: bool) -> bytes:
+    """Return the prefix of the index entries for a kind of event, which a height follows."""
+    name = kind.encode(errors="replace")[:255]
+    return KIND + bytes((len(name),)) + name + bytes((has_single_subject,))
 
 
 def piece_key(stream_id: bytes, chunk_number: int) -> bytes:

@@ -23,9 +23,8 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
 from consilium.node.metrics.registry import Metrics
 from consilium.node.portal import access
-from consilium.node.portal.institutions import InstitutionList
 from consilium.node.rpc.api import NodeApi
-from consilium.node.rpc.dispatch import Context, Empty, Method
+from consilium.node.rpc.dispatch import Context, Method
 from consilium.node.rpc.institutions import ASK_FROM_PORTAL
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.server import RpcServer
@@ -33,7 +32,15 @@ from consilium.node.rpc.streams import Route
 from consilium.runtime.clock import NodeClock
 
 PUBLIC: Final = (
-    *("rpc.discover", "node.status", "node.genesis", "node.newest", "documents.list", "patients.key"),
+    *(
+        "rpc.discover",
+        "node.status",
+        "node.genesis",
+        "node.newest",
+        "documents.list",
+        "institutions.list",
+        "patients.key",
+    ),
     *("receipt.extend", "events.unsubscribe"),
 )
 """Methods that reveal nothing about patients."""
@@ -86,9 +93,6 @@ def portal_methods(clock: NodeClock) -> dict[str, Method]:
         **{name: METHODS[name] for name in (*PUBLIC, *SELF_AUTHENTICATED)},
         **{name: _guarded(METHODS[name], rule, clock) for name, rule in GUARDED.items()},
         ASK_FROM_PORTAL.name: ASK_FROM_PORTAL,
-        "institutions.list": Method(
-            "institutions.list", "List the ids of all institutions.", Empty, InstitutionList(), waits=True
-        ),
     }
 
 

@@ -297,6 +297,10 @@ class NodeApi(Protocol):
         """Return at most `limit` events of committed blocks after the cursor, in order."""
         ...
 
+    async def institutions(self) -> list[bytes]:
+        """Return the ids of all institutions, in the order in which they joined."""
+        ...
+
     def subscribe(
         self, after: Cursor, kinds: frozenset[str] | None, subject: bytes | None
     ) -> AsyncIterator[EventAt]:

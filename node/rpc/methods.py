@@ -178,6 +178,10 @@ async def extend(context: Context, params: ExtendParams) -> Any:
     )
 
 
+async def institution_ids(context: Context, params: Empty) -> Any:
+    return [institution.hex() for institution in await context.api.institutions()]
+
+
 async def events(context: Context, params: EventsParams) -> Any:
     after = cursor_of(params.after)
     subject = None if params.subject is None else bytes(params.subject)
@@ -359,6 +363,7 @@ _ROWS: Final = (
         receipt,
     ),
     Method("receipt.extend", "Extend a receipt to a later header.", ExtendParams, extend),
+    Method("institutions.list", "List the ids of all institutions.", Empty, institution_ids),
     Method("events.list", "List the events of committed blocks after a cursor.", EventsParams, events),
     Method(
         "events.subscribe",

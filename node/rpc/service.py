@@ -24,7 +24,6 @@ from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
-from consilium.ledger.execution import Event
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.custodian import Custodian, ReleasedFile
 from consilium.node.custody.custody import Custody
@@ -51,11 +50,13 @@ from consilium.node.services.staff_access.custodian import ReleaseCheck
 from consilium.node.services.staff_access.employer import Employer
 from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.node.stores.exposed_patients import exposed_page
+from consilium.node.stores.institutions import institutions_in
 from consilium.node.stores.receipts import ReceiptBuilder
 from consilium.runtime.batching import SharedThread
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
+from consilium.storage.kind_index import Query
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -65,10 +66,6 @@ EVENTS_PAGE: Final = 1_000
 PAGES_TOGETHER_MAX: Final = 32
 """The maximum number of event queries, each about a single subject, that run together in one call to a worker thread.
 """
-SEARCHES_MAX: Final = 1_024
-"""The number of long event searches whose progress is remembered."""
-SKIPPED_EVENTS_MIN: Final = 16
-"""A search is remembered once it has ruled out this many events. A gateway repeats some every two seconds."""
 STREAM_PAGE: Final = 128
 """The maximum number of events held in memory for a slow subscriber."""
 RELEASE_WAIT_S: Final = 5.0
@@ -106,8 +103,6 @@ class Service:
         self._store = store
         self._state_reads = StateReads(store)
         self._subject_reads = SharedThread(PAGES_TOGETHER_MAX, "rpc.busy")
-        self._search_progress: dict[tuple[Cursor, frozenset[str] | None, bytes | None], Cursor] = {}
-        """For an event query, the position up to which nothing matches."""
         self._submissions = submissions
         self._waiters = waiters
         self._custody = custody
@@ -349,25 +344,17 @@ class Service:
     async def events(
         self, after: Cursor, limit: int, kinds: frozenset[str] | None, subject: bytes | None
     ) -> list[EventAt]:
-        """See `NodeApi.events`. A search that is repeated, also after a timeout, skips what it has ruled out."""
+        """See `NodeApi.events`."""
         events: list[EventAt] = []
-        position = after
-        while len(events) < limit:
-            query = (events[-1].cursor if events else after, kinds, subject)
-            position = max(position, self._search_progress.get(query, position))
-            page_size = EVENTS_PAGE if kinds is not None else min(limit - len(events), EVENTS_PAGE)
-            page = await self._page(position, subject, page_size)
-            matching_events = [event_at for event_at in page if kinds is None or event_at.event.kind in kinds]
-            events += matching_events
-            if not matching_events and len(page) >= min(page_size, SKIPPED_EVENTS_MIN):
-                self._search_progress.pop(query, None)
-                self._search_progress[query] = page[-1].cursor
-                if len(self._search_progress) > SEARCHES_MAX:
-                    del self._search_progress[next(iter(self._search_progress))]
-            if len(page) < page_size:
-                break
-            position = page[-1].cursor
-        return events[:limit]
+        position: Cursor | None = after
+        while position is not None and len(events) < limit:
+            page, position = await self._page(position, kinds, subject, limit - len(events))
+            events += page
+        return events
+
+    async def institutions(self) -> list[bytes]:
+        """See `NodeApi.institutions`."""
+        return await asyncio.to_thread(institutions_in, self._store)
 
     async def subscribe(
         self, after: Cursor, kinds: frozenset[str] | None, subject: bytes | None
@@ -375,15 +362,14 @@ class Service:
         """See `NodeApi.subscribe`."""
         while True:
             next_block = self._waiters.next_block
-            page = await self._page(after, subject, STREAM_PAGE, is_stream=True)
+            tip_end = Cursor(self._store.tip.height, EVENT_INDEX_LAST)
+            page, position = await self._page(after, kinds, subject, STREAM_PAGE, is_stream=True)
             for event_at in page:
-                if kinds is None or event_at.event.kind in kinds:
-                    yield event_at
-            if page:
-                after = page[-1].cursor
-            elif self._waiters.closed is not None:
-                return
-            else:
+                yield event_at
+            after = position or max(after, tip_end, *(event_at.cursor for event_at in page[-1:]))
+            if position is None and not page:
+                if self._waiters.closed is not None:
+                    return
                 await next_block.wait()
 
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
@@ -500,21 +486,39 @@ class Service:
         return custodian
 
     async def _page(
-        self, after: Cursor, subject: bytes | None, size: int, *, is_stream: bool = False
-    ) -> list[EventAt]:
-        """Read a page of events. A client that is near the tip is served from memory, without a thread."""
+        self,
+        after: Cursor,
+        kinds: frozenset[str] | None,
+        subject: bytes | None,
+        size: int,
+        *,
+        is_stream: bool = False,
+    ) -> tuple[list[EventAt], Cursor | None]:
+        """Read a page of matching events, and return the cursor for the next page, or None at the tip.
+
+        A client that is near the tip is served from memory, without a thread.
+        """
         start = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
         limit, store = min(size, EVENTS_PAGE), self._store
         await asyncio.sleep(0)  # A series of cached pages must not starve other tasks.
-        rows: list[tuple[Place, Event]] | None
-        if subject is not None:
-            # Every block wakes all streams, so their reads must not queue ahead of queries.
-            in_thread = asyncio.to_thread if is_stream else self._subject_reads.run
-            read = partial(store.events_of, subject, start, limit)
-            rows = await in_thread(read) if store.may_have_events(start) else []
-        elif (rows := store.cached_events(start, limit)) is None:
-            rows = await asyncio.to_thread(store.events, start, limit)
-        return [EventAt(Cursor(position.height, position.index), event) for position, event in rows]
+        if not store.may_have_events(start):
+            return [], None
+        # Every block wakes all streams, so their reads must not queue ahead of queries.
+        in_thread = asyncio.to_thread if is_stream or subject is None else self._subject_reads.run
+        rows = store.cached_events(start, limit) if subject is None else None
+        if kinds is not None and (rows is None or len(rows) == limit):
+            rows, end = await in_thread(partial(store.find_events, Query(kinds, subject), start, limit))
+        else:
+            if rows is None:
+                read = store.events if subject is None else partial(store.events_of, subject)
+                rows = await in_thread(partial(read, start, limit))
+            end = rows[-1][0] if len(rows) == limit else None
+        events = [
+            EventAt(Cursor(position.height, position.index), event)
+            for position, event in rows
+            if kinds is None or event.kind in kinds
+        ]
+        return events, None if end is None else Cursor(end.height, end.index)
 
     # Blocking helpers
 

@@ -1,4 +1,4 @@
-"""Background storage maintenance: warm the state cache, prune old blocks, measure disk usage, and scrub.
+"""Background storage maintenance: warm the state cache, index old events, prune, measure disk usage, and scrub.
 
 The work runs in threads in small steps, so it never delays a commit for long. A flipped bit is detected only when
 its row is read, so the scrub repeatedly rereads the whole chain store. Corruption halts the node.
@@ -25,6 +25,8 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.kv import KeyValue
 
 PAUSE_S: Final = 5.0
+INDEX_PAUSE_S: Final = 0.005
+"""The pause between two steps of indexing old events, which leaves the interpreter to consensus."""
 MEASURE_TIMEOUT_S: Final = 60.0
 SCRUB_BYTES: Final = 8 * 1024 * 1024
 """The bytes scrubbed per round. A hundred gigabytes take about a day."""
@@ -90,11 +92,15 @@ class Housekeeper:
         await asyncio.to_thread(self._scrub)
 
     async def _rest(self) -> None:
-        """Wait until the next round, using the time after startup to warm the state cache."""
+        """Wait until the next round, using the time after startup to warm the state cache and index old events."""
         loop = asyncio.get_running_loop()
         until_s = loop.time() + until_next_round_s(PAUSE_S)
         while not self._chain.is_warm and loop.time() < until_s:
             await in_thread(self._chain.warm)
+        while loop.time() < until_s:
+            if not await asyncio.to_thread(self._chain.index_kinds):
+                break
+            await asyncio.sleep(INDEX_PAUSE_S)
         await asyncio.sleep(max(0.0, until_s - loop.time()))
 
     def _warn(self, usage: dict[str, Any]) -> None:

@@ -58,7 +58,7 @@ def pseudonym(wallet: Wallet, chain_id: bytes, institution: bytes) -> Wallet:
 
 
 async def institutions_of(rpc: RpcClient) -> list[bytes]:
-    """Return all institutions in joining order, as the node reports them. This reads every enrolment event.
+    """Return all institutions in joining order, as the node reports them.
 
     Args:
         rpc: The client for a node or for its portal listener.
@@ -66,16 +66,16 @@ async def institutions_of(rpc: RpcClient) -> list[bytes]:
     Returns:
         The institutions' ids.
     """
-    events = events_of(rpc, [ENROLLED.name], None)
+    try:
+        return [bytes.fromhex(name) for name in await rpc.ask("institutions.list", {}, list[str])]
+    except Refused as refusal:
+        if refusal.code != "rpc.unknown_method":
+            raise
+    events = events_of(rpc, [ENROLLED.name], None)  # A node before 0.5.0 offers only every enrolment.
     enrolments = (
         codec.decode(event_entry.event.data, Enrolled, EVENT_BYTES_MAX) async for event_entry in events
     )
-    try:
-        return [enrolment.identity async for enrolment in enrolments if enrolment.kind == INSTITUTION]
-    except Refused as refusal:
-        if refusal.code != "portal.unauthorised":
-            raise
-    return [bytes.fromhex(institution) for institution in await rpc.ask("institutions.list", {}, list[str])]
+    return [enrolment.identity async for enrolment in enrolments if enrolment.kind == INSTITUTION]
 
 
 async def discover(

@@ -9,7 +9,6 @@ from dataclasses import replace
 from typing import Any
 from unittest import mock
 
-import msgspec
 import pytest
 
 from consilium.client.crypto.envelope import envelope_digest
@@ -20,6 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import FOUNDER
 from consilium.node.rpc import service as services
 from consilium.node.rpc.status import STALE, STALE_TIP_MS
+from consilium.storage import events, kind_index
 from consilium.storage.chain import Place
 from consilium.testkit.memory.chain import VALID_MS, ChainHarness, HostedNode, wallet_of
 from consilium.testkit.memory.service import running, service_of
@@ -166,45 +166,24 @@ async def test_events_are_filtered_by_kind_and_subject(
     assert await service.events(BEFORE_ALL, 5, None, FOUNDER) == []
 
 
-async def test_a_repeated_search_does_not_read_its_last_page_again(
+async def test_a_search_that_takes_several_steps_misses_nothing(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(services, "SKIPPED_EVENTS_MIN", 2)
+    monkeypatch.setattr(kind_index, "SCANNED_EVENTS_MAX", 1)
     node = HostedNode(four)
     service, everything = service_of(node), populate(node, heights=3)
-    with mock.patch.object(service, "_page", wraps=service._page) as read_page:
-        for _ in range(2):
-            assert await service.events(BEFORE_ALL, 100, frozenset(["no.such"]), None) == []
-    assert [call.args[0] for call in read_page.call_args_list] == [BEFORE_ALL, everything[-1].cursor]
+    kinds = frozenset(["identity.enrolled"])
+    enrolments = [one for one in everything if one.event.kind in kinds]
+    assert await service.events(BEFORE_ALL, 100, kinds, None) == enrolments
+    assert await collect(service.subscribe(BEFORE_ALL, kinds, None), len(enrolments)) == enrolments
 
 
-async def test_an_interrupted_search_continues_and_misses_nothing(
-    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(services, "EVENTS_PAGE", 2)
+async def test_the_list_of_institutions_decodes_no_other_enrolment(four: ChainHarness) -> None:
     node = HostedNode(four)
-    service = service_of(node)
-    everything = populate(node, heights=3)
-    rare, page, pages = frozenset(["rare"]), service._page, []
-    marked = [everything[5].cursor, everything[-1].cursor]
-
-    async def three_pages(after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
-        pages.append(after)
-        if len(pages) % 4 == 0:
-            raise Refused("rpc.timeout")
-        return [
-            EventAt(one.cursor, msgspec.structs.replace(one.event, kind="rare"))
-            if one.cursor in marked
-            else one
-            for one in await page(after, subject, size)
-        ]
-
-    monkeypatch.setattr(service, "_page", three_pages)
-    with pytest.raises(Refused):
-        await service.events(marked[0], 100, rare, None)
-    assert [one.cursor for one in await service.events(marked[0], 100, rare, None)] == marked[1:]
-    pages.extend([BEFORE_ALL] * (-len(pages) % 4))
-    assert [one.cursor for one in await service.events(BEFORE_ALL, 1, rare, None)] == marked[:1]
+    populate(node, heights=3)
+    with mock.patch.object(events, "decode_event", wraps=events.decode_event) as decode:
+        assert await service_of(node).institutions() == [wallet.identity for wallet in four.wallets]
+    assert decode.call_count == len(four.wallets)
 
 
 @pytest.mark.parametrize(
