@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium import sdk
+from consilium.client.operations.network.history import records_of
 from consilium.client.wallet import Wallet
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
@@ -32,7 +33,7 @@ async def test_the_author_of_a_note_chooses_its_category(one_node, visitor) -> N
         await page.get_by_role("button", name="Record in the chart").click()
         await page.get_by_text("Recorded in the chart").wait_for()
     await cluster.wait_level()
-    lines = await sdk.records_of(cluster.clients[0], cluster.patient.identity)
+    lines = await records_of(cluster.clients[0], cluster.patient.identity)
     general_id, _, _ = await sdk.records.general_compartment(cluster.patient, cluster.patient.identity)
     assert [line.compartment for line in lines] == [general_id] * 3
 

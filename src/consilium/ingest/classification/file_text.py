@@ -15,20 +15,18 @@ from pathlib import Path
 from threading import BoundedSemaphore
 from typing import Final, NamedTuple
 
-from striprtf.striprtf import rtf_to_text
-
 MARKUP_BYTES_MAX: Final = 2 * 1024**2
 PDF_BYTES_MAX: Final = 16 * 1024**2
 TEXT_CHARS_MAX: Final = 200_000
-PDF_TIMEOUT_S: Final = 30
-PDF_PROCESSES_MAX: Final = 2
+READER_TIMEOUT_S: Final = 30
+READERS_MAX: Final = 2
 TOO_LONG: Final = "text beyond the size limit"
 
-_pdf_processes: Final = BoundedSemaphore(PDF_PROCESSES_MAX)
+_reader_slots: Final = BoundedSemaphore(READERS_MAX)
 _CHARSET: Final = re.compile(r"charset=\"?([\w-]{1,40})", re.IGNORECASE)
 _MARKUP_TYPE: Final = re.compile(r"(text|application)/([\w.+-]*xml|html)\b")
 _MARKUP_START: Final = re.compile(r"\s*<(\?xml|!doctype|html|body|div|p\b|ClinicalDocument)", re.IGNORECASE)
-_TAG: Final = re.compile(r"</?(?:[\w-]+:)?([A-Za-z][\w-]*)([^<>]*)>")
+_TAG: Final = re.compile(r"</?(?:[\w-]++:)?([A-Za-z][\w-]*+)([^<>]*+)>")
 _ATTRIBUTE_TEXT: Final = re.compile(r"\b(?:alt|title|displayName|value)=(?:\"([^\"]*)\"|'([^']*)')")
 _INLINE_TAGS: Final = frozenset(
     {"a", "b", "content", "em", "font", "i", "mark", "span", "strong", "sub", "sup", "u"}
@@ -42,12 +40,6 @@ _EMBEDDED_DATA: Final = re.compile(r";base64,|representation=.B64|<!ENTITY|\burl
 _ENCODED_TEXT: Final = re.compile(
     r"(?<![A-Za-z0-9+/])[A-Za-z0-9+/]{72}|[\x00-\x08\x0e-\x1b\ufffd\ue000-\uefff]"
 )
-_RTF_EMBEDDED: Final = re.compile(r"\\(pict|object|objdata|bin\d)")
-_RTF_SKIPPED_TEXT: Final = re.compile(
-    r"(?:\\\*\s*)?\\(?:header[lrf]?|footer[lrf]?|footnote|annotation|shp|shpinst|shptxt|do|dptxbxtext"
-    r"|info|title|subject|keywords|comment|doccomm)(?![a-z])"
-)
-"""The parts of an RTF file that hold text, but that striprtf would skip."""
 
 
 class FileText(NamedTuple):
@@ -60,11 +52,11 @@ class FileText(NamedTuple):
 def read_file(content_type: str, content: bytes) -> FileText:
     """Return a file's text. The content decides between the formats, because senders often declare the wrong one."""
     if b"%PDF-" in content[:1024]:
-        file_text = _read_pdf(content)
+        file_text = _read_isolated(content)
     elif len(content) > MARKUP_BYTES_MAX:
         file_text = FileText("", TOO_LONG)
     elif content.lstrip().startswith(b"{\\rtf"):
-        file_text = _read_rtf(content.decode("latin-1"))
+        file_text = _read_isolated(content)
     elif (media_type := content_type.strip().lower()).startswith("text/") or _MARKUP_TYPE.match(media_type):
         text = _decode(content, content_type)
         is_markup = _MARKUP_TYPE.match(media_type) or _MARKUP_START.match(text)
@@ -116,32 +108,21 @@ def _decode(content: bytes, content_type: str) -> str:
     return content.decode("cp1252", "replace")
 
 
-def _read_rtf(source: str) -> FileText:
-    try:
-        text = rtf_to_text(_RTF_SKIPPED_TEXT.sub(r"\\par", source), errors="replace")  # type: ignore[no-untyped-call]
-    except (LookupError, ValueError, TypeError, OverflowError):
-        return FileText("", "a damaged RTF file")
-    if _RTF_EMBEDDED.search(source):
-        return FileText(text, "an image or an embedded file")
-    braces = re.sub(r"\\.|[^{}\\]+", "", source, flags=re.DOTALL)
-    return FileText(text, "" if braces.count("{") == braces.count("}") else "a damaged RTF file")
-
-
-def _read_pdf(content: bytes) -> FileText:
-    """Read a PDF file in a process of its own, because a few compressed bytes can expand to gigabytes."""
+def _read_isolated(content: bytes) -> FileText:
+    """Read a PDF or RTF file in a process of its own, because a small file can take hours or gigabytes to parse."""
     if len(content) > PDF_BYTES_MAX:
         return FileText("", TOO_LONG)
-    command = [sys.executable, "-P", str(Path(__file__).with_name("pdf_text.py"))]
+    command = [sys.executable, "-P", str(Path(__file__).with_name("isolated_reader.py"))]
     try:
-        with _pdf_processes:
+        with _reader_slots:
             process = subprocess.run(
                 command,
                 input=content,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
-                timeout=PDF_TIMEOUT_S,
+                timeout=READER_TIMEOUT_S,
                 check=True,
             )
     except (subprocess.SubprocessError, OSError):
-        return FileText("", "a PDF file that is damaged, encrypted or too complex")
+        return FileText("", "a file that is damaged, encrypted or too complex")
     return FileText(**json.loads(process.stdout))

@@ -16,7 +16,7 @@ from consilium.ingest.payloads import prepare
 from consilium.ingest.readers.input_files import read_chart
 from tests.unit.ingest.sources import hl7
 
-pytestmark = pytest.mark.integration  # A process of its own reads each PDF file.
+pytestmark = pytest.mark.integration  # A process of its own reads each PDF or RTF file.
 
 SCREENING = network_table().with_screening(True)
 ORDINARY, SENSITIVE = "Stop ramipril and metformin.", "She takes Biktarvy for her HIV infection."
@@ -220,3 +220,7 @@ def test_the_narrative_of_a_cda_document_is_screened(text, expected):
     <component><structuredBody><component><section><title>Course</title><text>{text}</text></section></component>
     </structuredBody></component></ClinicalDocument>"""
     assert converted_categories(document, "Composition") == [expected]
+
+
+def test_an_unfinished_tag_is_read_in_linear_time():
+    assert categories(letter("<" + "a" * (file_text.MARKUP_BYTES_MAX - 1), "text/html")) == RESTRICTED

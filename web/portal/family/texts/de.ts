@@ -59,7 +59,7 @@ export default {
   "family.form.role.carer": "Als meine Vertretung für mich handeln",
   "family.form.role.carer.hint": "Sie kann Ihre allgemeinen Unterlagen lesen, freigeben und löschen, Personen sperren und helfen, Ihr Konto wiederherzustellen.",
   "family.form.what": "Was darf die Person lesen?",
-  "family.form.what.hint": "Wählen Sie alles Zutreffende aus. Die meisten Arztbriefe sind geschützt.",
+  "family.form.what.hint": "Wählen Sie alles Zutreffende aus. Manche Arztbriefe sind geschützt.",
   "family.form.days.30": "Einen Monat",
   "family.form.days.365": "Ein Jahr",
   "family.form.trust": "Ich vertraue dieser Person diese Entscheidungen an",

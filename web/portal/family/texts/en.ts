@@ -59,7 +59,7 @@ export default {
   "family.form.role.carer": "Act for me as my guardian",
   "family.form.role.carer.hint": "They can read, share and erase your general records, block people, and help to recover your account.",
   "family.form.what": "What may they read?",
-  "family.form.what.hint": "Select all that apply. Most doctors' letters are restricted.",
+  "family.form.what.hint": "Select all that apply. Some doctors' letters are restricted.",
   "family.form.days.30": "A month",
   "family.form.days.365": "A year",
   "family.form.trust": "I trust this person to make these decisions for me",

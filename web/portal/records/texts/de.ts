@@ -35,7 +35,7 @@ export default {
   "category.undisclosed": "Sensibel oder geschützt",
   "source.withheld.link": "Dieser Link zeigt nur die Arten von Unterlagen, die dafür ausgewählt wurden. Etwaige andere werden zurückgehalten.",
   "source.withheld.representative": "Fehlt Ihnen ein Arztbrief? Geschützte Dokumente und sensible Unterlagen werden für Sorgeberechtigte zurückgehalten.",
-  "source.withheld.representative.how": "Briefe und Notizen bleiben geschützt, bis die verfassende Einrichtung sie freigibt. Bitten Sie das Krankenhaus oder die Praxis, den Brief als allgemein freizugeben. Dazu genügt dort ein Klick, und der Brief erscheint dann hier. Unterlagen zu sensiblen Themen bleiben privat. Fragen Sie dazu die behandelnde Person.",
+  "source.withheld.representative.how": "Manche Briefe und Notizen bleiben geschützt, bis die verfassende Einrichtung sie freigibt. Bitten Sie das Krankenhaus oder die Praxis, den Brief als allgemein freizugeben. Dazu genügt dort ein Klick, und der Brief erscheint dann hier. Unterlagen zu sensiblen Themen bleiben privat. Fragen Sie dazu die behandelnde Person.",
   "source.large": "{who} hat am {date} eine große Datei hinzugefügt, die noch nicht geladen ist.",
   "source.large.load": "Datei laden",
 

@@ -35,7 +35,7 @@ export default {
   "category.undisclosed": "Sensitive or restricted",
   "source.withheld.link": "This link shows only the kinds of records that the patient chose. Any others are withheld.",
   "source.withheld.representative": "Are you missing a letter? Restricted documents and sensitive records are withheld from guardians.",
-  "source.withheld.representative.how": "Letters and notes stay restricted until their author releases them. Ask the hospital or practice that wrote the letter to release it as general. That takes them one click, and the letter then appears here. Records about sensitive topics stay private, so ask the treating clinician about those.",
+  "source.withheld.representative.how": "Some letters and notes stay restricted until their author releases them. Ask the hospital or practice that wrote the letter to release it as general. That takes them one click, and the letter then appears here. Records about sensitive topics stay private, so ask the treating clinician about those.",
   "source.large": "{who} added a large file on {date}, which has not been loaded.",
   "source.large.load": "Load the file",
 

@@ -1,4 +1,4 @@
-"""Extract the text of one PDF file. `file_text` runs this module as a program, so that it can limit its resources.
+"""Extract the text of one PDF or RTF file. `file_text` runs this module as a program, to limit its resources.
 
 The program reads the file from standard input, and writes a JSON object with `text` and `unread` to standard output.
 It imports nothing from Consilium, which keeps its start short.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import json
 import logging
+import re
 import resource
 import sys
 from collections import Counter
@@ -19,6 +20,7 @@ from typing import Any, Final
 
 from pypdf import PageObject, PdfReader
 from pypdf.generic import DictionaryObject, IndirectObject
+from striprtf.striprtf import rtf_to_text
 
 MEMORY_BYTES_MAX: Final = 512 * 1024**2
 CPU_S_MAX: Final = 10
@@ -28,6 +30,21 @@ CURVES_MAX: Final = 200
 _TEXT_KEYS: Final = ("/Contents", "/RC", "/V", "/Title", "/Subject", "/Keywords", "/Alt", "/ActualText")
 """The keys that hold the text of comments, form fields, bookmarks and the document's properties."""
 _WARNINGS_MAX: Final = 1_000
+_RTF_EMBEDDED: Final = re.compile(r"\\(pict|object|objdata|bin\d)")
+_RTF_SKIPPED_TEXT: Final = re.compile(
+    r"(?:\\\*\s*)?\\(?:header[lrf]?|footer[lrf]?|footnote|annotation|shp|shpinst|shptxt|do|dptxbxtext"
+    r"|info|title|subject|keywords|comment|doccomm)(?![a-z])"
+)
+"""The parts of an RTF file that hold text, but that striprtf would skip."""
+
+
+def read_rtf(source: str) -> tuple[str, str]:
+    """Return an RTF file's text and unread part, like `read_pdf`."""
+    text = rtf_to_text(_RTF_SKIPPED_TEXT.sub(r"\\par", source), errors="replace")  # type: ignore[no-untyped-call]
+    if _RTF_EMBEDDED.search(source):
+        return text, "an image or an embedded file"
+    braces = re.sub(r"\\.|[^{}\\]+", "", source, flags=re.DOTALL)
+    return text, "" if braces.count("{") == braces.count("}") else "a damaged part"
 
 
 def read_pdf(content: bytes) -> tuple[str, str]:
@@ -88,7 +105,9 @@ def main() -> None:
     warnings.flush = lambda: None  # type: ignore[method-assign]
     for name in ("pypdf._page", "pypdf._cmap", "pypdf.filters"):
         logging.getLogger(name).addHandler(warnings)
-    text, unread_part = read_pdf(sys.stdin.buffer.read())
+    content = sys.stdin.buffer.read()
+    is_rtf = content.lstrip().startswith(b"{\\rtf")
+    text, unread_part = read_rtf(content.decode("latin-1")) if is_rtf else read_pdf(content)
     json.dump(
         {"text": text, "unread": unread_part or ("a damaged part" if warnings.buffer else "")}, sys.stdout
     )
