@@ -121,3 +121,11 @@ async def test_a_reader_of_some_compartments_gets_no_superseded_records(client: 
             client, "records", nodes=[url], patient=PATIENT.hex(), compartments={one(9).hex(): "general"}
         )
     assert found["standing"] == [one(number).hex() for number in (14, 13)]
+
+
+async def test_a_record_that_follows_the_erasure_of_its_category_is_shown(client: Callable[..., Any]) -> None:
+    erasure = ("erasure.carried_out", erasure_types.Erased(one(60), PATIENT, None, [], one(9), 0))
+    told = [anchored(10, 50), *completed(50), erasure, anchored(11, 51), *completed(51)]
+    async with served(node(chart_of(told))) as url:
+        found = await asyncio.to_thread(client, "records", nodes=[url, url], patient=PATIENT.hex())
+    assert found["standing"] == [one(11).hex()]

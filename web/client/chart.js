@@ -112,7 +112,7 @@ function note({ lines, places, complete, written, later, erased }, { kind, subje
   } else if (kind === "corrections.corrected") {
     later.set(data.outdated, data.record);
   } else if (kind === "erasure.carried_out") {
-    erased.push(data);
+    erased.push({ ...data, timeMs });
   } else if (kind === "writing.recorded" || kind === "writing.unfounded") {
     const { reason, practitioner } = data;
     written.set(placeOf(author, data.bundle), { reason, practitioner, outcome: null });
@@ -122,6 +122,6 @@ function note({ lines, places, complete, written, later, erased }, { kind, subje
   }
 }
 
-// An erasure of single records, of a compartment, or of everything.
-const covers = ({ records, compartment }, line) =>
-  records ? records.includes(line.record) : compartment === null || compartment === line.compartment;
+// An erasure of single records, of a compartment, or of everything. A compartment's later records have its next key.
+const covers = ({ records, compartment, timeMs }, line) =>
+  records ? records.includes(line.record) : compartment === null || (compartment === line.compartment && line.recordedMs <= timeMs);
