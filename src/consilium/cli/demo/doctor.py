@@ -8,9 +8,9 @@ file, so together they can open the chart in an emergency.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from consilium.cli.demo import chart
 from consilium.cli.demo.demo_folder import ENDPOINT_PID_FILE
@@ -29,6 +29,9 @@ from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import ProcessMark
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 NAME: Final = "Dr. Lee"
 COLLEAGUE: Final = "Dr. Moss"
@@ -80,7 +83,7 @@ def _store_staff_and_list(
     patient: bytes,
     patient_list: Mapping[str, Any],
 ) -> None:
-    from consilium.database import care_relationships, open_database
+    from consilium.database import open_database
     from consilium.gateway.bulk.wards.list_store import PatientListStore
     from consilium.gateway.smart.store import Person, Store
 
@@ -88,12 +91,19 @@ def _store_staff_and_list(
         for name, practitioner in ids_by_name.items():
             Store(database, wall_ms).put_person(Person(name, practitioner, name))
         PatientListStore(database).write("Group", TODAY, patient_list)
-        database.prepare(care_relationships.SCHEMA)
-        with database.write() as transaction:
-            now_ms = wall_ms()
-            care_relationships.note(
-                transaction, patient, TODAY, care_relationships.Care("booking", now_ms), now_ms
-            )
+        book_for_today(database, [patient])
+
+
+def book_for_today(database: Database, patients: Iterable[bytes]) -> None:
+    """Note today's bookings from the hospital's scheduling system, which give its staff a care relationship."""
+    from consilium.appkit import care
+    from consilium.database.care_relationships import SCHEMA
+
+    database.prepare(SCHEMA)
+    now_ms = wall_ms()
+    with database.write() as transaction:
+        for patient in patients:
+            care.note(transaction, patient, TODAY, care.Care("booking", now_ms), now_ms)
 
 
 def wallet_paths(folder: Path) -> tuple[Path, Path]:

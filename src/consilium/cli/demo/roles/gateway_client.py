@@ -6,13 +6,14 @@ import asyncio
 import secrets
 from collections.abc import Mapping
 from typing import Any, Final
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl, quote, urlsplit
 
 import aiohttp
 import msgspec
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
 from consilium.appkit import errors  # noqa: F401 (declares `demo.failed`)
+from consilium.gateway.core.purpose import REASON_HEADER
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s
@@ -34,13 +35,24 @@ class GatewayClient:
         self._login_lock = asyncio.Lock()
 
     async def request(
-        self, method: str, path: str, body: Any = None, content_type: str = "application/json"
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        content_type: str = "application/json",
+        *,
+        reason: str = "",
     ) -> Any:
-        """Return the response's JSON, or else its bytes. Raises Refused `demo.failed` for an error status."""
+        """Return the response's JSON, or else its bytes. Raises Refused `demo.failed` for an error status.
+
+        `reason` says why the user opens the chart of a patient who is not in the hospital's care.
+        """
         async with self._login_lock:
             if stopwatch_s() >= self._renew_at_s or not self._token:
                 await self._log_in()
         headers = {"Authorization": f"Bearer {self._token}"}
+        if reason:
+            headers[REASON_HEADER] = quote(reason)
         if body is not None:
             headers["Content-Type"] = content_type
         data = body if body is None or isinstance(body, bytes) else _encode(body)

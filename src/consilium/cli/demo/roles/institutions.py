@@ -152,7 +152,8 @@ class Institution:
         response = await registrar.request("POST", "/fhir", chart, "application/fhir+json")
         account = response["entry"][0]["response"]["location"].partition("Patient/")[2].partition("/")[0]
         anchor = await ANCHOR_POLL.poll(
-            lambda: registrar.request("GET", f"/fhir/Patient/{account}/$anchor"), _is_anchored
+            lambda: registrar.request("GET", f"/fhir/Patient/{account}/$anchor", reason="Registration"),
+            _is_anchored,
         )
         if not _is_anchored(anchor):
             raise Refused("demo.failed", "a hospital did not record a patient's chart in time")
