@@ -15,18 +15,19 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.links import is_document
-from consilium.ingest.classification.table import Table
+from consilium.ingest.classification.table import Table, network_table
 
 _PDF_START: Final = "JVBER"
 """The beginning of a PDF file in Base64."""
 
 
 def releasable_documents(
-    chart: OpenChart, sensitive_ids: Collection[bytes], institution: bytes, table: Table
+    chart: OpenChart, sensitive_ids: Collection[bytes], institution: bytes, table: Table | None = None
 ) -> list[bytes]:
     """Return the record ids of the documents that would stop being sensitive if labelled N (normal). This is
     CPU-heavy.
     """
+    table = table or network_table()
     label = {"security": [{"system": table.confidentiality_system, "code": "N"}]}
     restricted_entries = [
         entry for entry in chart if entry.author == institution and entry.record in sensitive_ids
