@@ -210,7 +210,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "access.request": access.request,
     "consent.grant": consent.grant_provisions,
     "consent.revoke": consent.revoke,
-    "corrections.announce": records.import_records,
+    "corrections.announce": writing.announce_corrections,
     "corrections.correct": corrections.correct,
     "credential.issue": credentials.issue,
     "credential.revoke": credentials.revoke,
