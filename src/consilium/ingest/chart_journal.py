@@ -16,10 +16,10 @@ from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.database.filings import FOLLOWED_TYPES
-from consilium.ingest import care_events
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
+from consilium.ingest.matching import care_events
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks

@@ -22,8 +22,7 @@ from consilium.database import (
 )
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
-from consilium.ingest import care_events
-from consilium.ingest.matching import chart_summaries
+from consilium.ingest.matching import care_events, chart_summaries
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
 from consilium.ingest.matching.patient_index import accounts_query, add_terms, unindexed_query

@@ -19,7 +19,7 @@ from consilium.testkit.simulation.actions.inputs import (
     _register_number,
     _send_message,
 )
-from consilium.testkit.simulation.actions.people import clinicians
+from consilium.testkit.simulation.actions.people import clinicians, hire
 from consilium.testkit.simulation.declarations import (
     DRAINED,
     ONLY_ALLOWED,
@@ -30,7 +30,6 @@ from consilium.testkit.simulation.declarations import (
 )
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.network import Institution
-from consilium.testkit.simulation.workplaces import employ, employee
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.15
@@ -102,8 +101,9 @@ class RecordDeathByMistake(_WardAction, frozen=True):
 
     async def run(self, world: World) -> None:
         hospital = (await self.prepare(world)).name
-        await world.once(employ, hospital, RECEPTIONIST, "visit.reception")
-        desk = world.http(employee(hospital, RECEPTIONIST))
+        clerk = f"{hospital}-{RECEPTIONIST}"
+        await world.once(hire, clerk, hospital, "visit.reception")
+        desk = world.http(clerk)
         walk_in = {"patient": world.identity(self.patient).hex(), "chart": False}
         await self.send(world, "A31", "PV1|1|N", death_indicator="Y")
         refusal = await desk.post("/apps/visit/walk-ins", walk_in)
