@@ -3,6 +3,7 @@
 import asyncio
 import json
 import uuid
+from datetime import UTC, datetime
 from functools import partial
 from types import SimpleNamespace
 
@@ -14,18 +15,18 @@ from consilium.applications.rewards.database.schema import SCHEMA as REWARDS
 from consilium.applications.rewards.model.goals import Choice, Offer
 from consilium.applications.vaccination import client as vaccination
 from consilium.client import is_erased
-from consilium.client.operations.charts import own_records, patient_data
+from consilium.client.operations.charts import openings, own_records, patient_data
 from consilium.client.operations.consent import filing as filing_choices
 from consilium.client.patient_calls import PatientChannel
 from consilium.client.patient_requests import send
 from consilium.client.rpc import patient_requests as calls
-from consilium.client.rpc.disclosure_log import RetainedData
+from consilium.client.rpc.disclosure_log import RetainedData, StaffRead
 from consilium.client.session import new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.writing import standing
-from consilium.database import open_database
+from consilium.database import open_database, staff_reads
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from tests.cluster.access_table import business
@@ -123,6 +124,8 @@ ATTEMPTS |= {
     "Read allergies at the gateway": gateway_read("AllergyIntolerance", "allergy"),
     "Read a general diagnosis at the gateway": gateway_read("Condition", "asthma"),
     "Read an HIV diagnosis at the gateway": gateway_read("Condition", "hiv"),
+    "Read an ordinary letter at the gateway": gateway_read("DocumentReference", "ordinary letter"),
+    "Read a letter about HIV at the gateway": gateway_read("DocumentReference", "hiv letter"),
     "Read general records with one's own key": direct_read(b"Asthma"),
     "Read an HIV diagnosis with one's own key": direct_read(b"HIV infection"),
     "Search the hospital's access log": page_at("/apps/audit/accesses?patient={patient}"),
@@ -131,6 +134,7 @@ ATTEMPTS |= {
     "Attest a death": page_at("/staff/deaths/{patient}/attestation", {}),
     "Open the review queue": page_at("/staff/review"),
     "List one's colleagues": page_at("/staff/people"),
+    "Get a suggestion for a note's category": page_at("/staff/note-categories", {"text": "Sore throat"}),
     "Read the gateway's capabilities": page_at("/fhir/metadata"),
 }
 
@@ -407,6 +411,52 @@ async def request_correction(hospital, actor, patient):
 @attempt("Read the patient's access log")
 async def read_log(hospital, actor, patient):
     return await sdk.disclosures.consult(actor.session, patient.identity) is not None
+
+
+def named_care(kind, hours_ago, **elements):
+    """The hospital's system reports an Encounter, and a colleague then opens the chart."""
+
+    async def report(hospital, patient):
+        service, institution = hospital.callers["service"], hospital.institution
+        start = datetime.fromtimestamp(institution.clock_ms // 1_000 - hours_ago * 3_600, UTC).isoformat()
+        encounter = {"resourceType": "Encounter", "status": "in-progress", "period": {"start": start}}
+        reply = await service.post("/fhir/Encounter", encounter | {"subject": subject(patient), **elements})
+        await hospital.gateway.anchored(service, f"Encounter/{accepted(reply).json['id']}")
+        await hospital.cluster.wait_level()
+        colleague = hospital.wallets["colleague"].identity.hex()
+        # The role keeps this read apart from the previous row's, which would otherwise count as the same.
+        read = StaffRead(institution.clock_ms, colleague, kind, "", "TREAT", "chart", is_general=True)
+        with open_database(hospital.cluster.nodes[0].config(), institution.wallet) as database:
+            database.prepare(staff_reads.SCHEMA)
+            staff_reads.add(database, [(patient.identity, read)])
+
+    async def find_in_log(hospital, actor, patient):
+        await once(hospital, (kind, patient.id), partial(report, hospital, patient))
+        log = await openings.openings_of(actor.session, patient.identity)
+        return any(care.kind == kind for opening in log.openings for care in opening.care)
+
+    return find_in_log
+
+
+ATTEMPTS |= {
+    "Learn from the log which visit explains a read": named_care("visit", 1, **{"class": {"code": "AMB"}}),
+    "Learn from the log that an HIV admission explains a read": named_care(
+        "admission", 0, reasonCode=[concept(HIV_INFECTION)], **{"class": {"code": "IMP"}}
+    ),
+}
+
+
+def checking_in(*, is_confirmed_alive):
+    async def check_in(hospital, actor, patient):
+        walk_in = {"patient": patient.id, "chart": False, "is_confirmed_alive": is_confirmed_alive}
+        reply = await actor.http.post("/apps/visit/walk-ins", walk_in)
+        return "erasure.erased" not in reply.text and accepted(reply)
+
+    return check_in
+
+
+ATTEMPTS["Check the patient in"] = checking_in(is_confirmed_alive=False)
+ATTEMPTS["Check the patient in, confirming that she is alive"] = checking_in(is_confirmed_alive=True)
 
 
 @attempt("Ask what retention rules have kept")

@@ -1,6 +1,7 @@
 """A real network with every actor of the access table, and one patient in each of its states."""
 
 import asyncio
+import base64
 import json
 import secrets
 import time
@@ -32,7 +33,7 @@ from tests.unit.formats.decision_support.examples import allergy, concept
 ROLES = {
     "clinician": ("messages.care-team", "console.reviewer", "prescription.prescriber", "questions.clinician"),
     "pharmacist": ("prescription.pharmacist", "supply.stock-keeper"),
-    "receptionist": ("recovery.receptionist",),
+    "receptionist": ("recovery.receptionist", "visit.reception"),
     "billing clerk": ("claims.billing-clerk", "agreements.contract-clerk"),
     "operator": ("console.operator",),
     "auditor": ("audit.auditor",),
@@ -134,6 +135,13 @@ class Hospital:
         }
         resources = {"allergy": allergy(), "asthma": condition(ASTHMA), "hiv": condition(HIV_INFECTION)}
         resources["to erase"] = condition("snomed|38341003|Hypertension")
+        for label, text in (("ordinary letter", b"Stop ramipril."), ("hiv letter", b"She takes Biktarvy.")):
+            attachment = {"contentType": "text/plain", "data": base64.b64encode(text).decode()}
+            resources[label] = {
+                "resourceType": "DocumentReference",
+                "status": "current",
+                "content": [{"attachment": attachment}],
+            }
         url = uuid.uuid4().urn
         person = {"identifier": [number], "name": [{"family": "Table"}], "birthDate": f"{year}-01-01"}
         entries = [{"fullUrl": url, "resource": {"resourceType": "Patient", **person}}]
@@ -143,7 +151,12 @@ class Hospital:
         bundle = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
         wallets = [Wallet.create(state, "patient")]
         imported = await sdk.fhir.import_bundle(
-            self.institution, wallets[0], bundle, self.cluster.clients, save=wallets.append
+            self.institution,
+            wallets[0],
+            bundle,
+            self.cluster.clients,
+            save=wallets.append,
+            screen_letters=True,
         )
         session = self.session(wallets[-1])
         await self.cluster.wait_level()
