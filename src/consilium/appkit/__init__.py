@@ -336,7 +336,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "care": ("STORE", "Care", "note"),
     "completion": ("names",),
-    "deaths": ("STORE", "has_died", "has_died_in_call", "report_alive", "stages"),
+    "deaths": ("STORE", "has_died", "has_died_in_call", "stages"),
     "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
     "filing": ("REMOVED_CODE", "STORE", "add", "file", "has_declined", "require_institution", "update"),
     "idempotency_table": ("declare", "files_in", "load_file"),

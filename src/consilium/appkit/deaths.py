@@ -57,27 +57,6 @@ def has_died_in_call(transaction: DatabaseTransaction, request: PatientRequest) 
     return is_attested or bool(recorded_deaths.among(transaction, [request.patient]))
 
 
-async def report_alive(database: Database, patient: bytes, witness: bytes, occasion: bytes) -> None:
-    """Open a review item, because a staff member has confirmed that a patient who is recorded as dead is present.
-
-    The same `occasion`, such as a visit's id, opens only one item. Raises Refused `database.*` or `erasure.erased`.
-    """
-    from consilium.ingest.review import items
-    from consilium.ingest.review.store import ReviewQueue
-
-    finding = items.Finding(
-        key=b"".join((b"reported alive", patient, occasion)),
-        kind=items.DEATH_CONFLICT,
-        source=f"staff {witness.hex()}",
-        label="Check-in",
-        format=items.NO_ORIGINAL,
-        original=b"",
-        message="Staff have checked in a patient who is recorded as dead. Check the identity, and correct the record.",
-        accounts=[patient],
-    )
-    await database.run(lambda: ReviewQueue(database).hold(finding, is_acknowledged=True))
-
-
 def _recorded_among(database: Database, patients: Collection[bytes]) -> set[bytes]:
     from consilium.database import recorded_deaths
 

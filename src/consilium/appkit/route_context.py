@@ -167,6 +167,12 @@ class Context(JobContext, Protocol):
         that the ledger would refuse.
         """
 
+    async def report_alive(self, patient: bytes, occasion: bytes) -> None:
+        """Open a review item, because the caller has confirmed that a patient who is recorded as dead is present.
+
+        The same `occasion`, such as a visit's id, opens only one item.
+        """
+
     async def file(self, *resources: Mapping[str, Any]) -> list[str]:
         """File FHIR resources as `filing.file` does, and return their references in the charts.
 

@@ -42,6 +42,7 @@ from consilium.gateway.smart.staff import Staff
 from consilium.gateway.writes.requests import Writer, WriteRequest
 from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.gateway.writes.store import application_client
+from consilium.ingest.review.death_conflicts import hold_death_conflict
 from consilium.ledger.errors import Refused
 
 APPS: Final = "/apps"
@@ -275,6 +276,11 @@ class RouteContext(ApplicationContext):
         if not await self.visible([patient]):
             raise Refused("gateway.denied")
         return await self._read_person(self._requester, patient, types)
+
+    async def report_alive(self, patient: bytes, occasion: bytes) -> None:
+        """Open a review item about a patient who is present although they are recorded as dead."""
+        witness = self._requester.session.identity
+        await self.database.run(hold_death_conflict, self.database, patient, witness, occasion)
 
     async def file(self, *resources: Mapping[str, Any]) -> list[str]:
         """File resources in their charts, under ids that belong to the application."""

@@ -337,7 +337,7 @@ async def _require_alive(context: Context, patient: bytes, confirmed_visit: byte
             raise _invalid(
                 "is_confirmed_alive", "the patient has died; if the patient is present, confirm that"
             )
-        await deaths.report_alive(context.database, patient, context.caller.person, confirmed_visit)
+        await context.report_alive(patient, confirmed_visit)
 
 
 async def _find_patient(context: Context, reference: str) -> bytes:
