@@ -329,8 +329,8 @@ async def adjust_care_plan(visitor: Visitor) -> None:
     await visitor.page.locator("#action-plans").click()
     panel = visitor.page.locator("cs-plan-panel")
     await expect(panel).to_contain_text(re.compile(r"The latest value is \d+ mmHg"))
-    # Ada has not shared her sensitive records, so the doctor cannot know that the test is overdue.
-    for is_completed, status in ((True, "Upcoming"), (False, "Unknown")):
+    # Ada has not shared her sensitive records, but her ordinary consent shows that the test is overdue.
+    for is_completed, status in ((True, "Upcoming"), (False, "Overdue")):
         await panel.get_by_role("button", name="Adjust the plan").click()
         first_date = panel.get_by_role("group", name="Urine test").get_by_role("checkbox").first
         await first_date.set_checked(is_completed)
