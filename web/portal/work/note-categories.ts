@@ -25,7 +25,15 @@ class NoteCategories extends Part {
   #timer = 0;
 
   override willUpdate(changed: PropertyValues): void {
-    if (!changed.has("text")) return;
+    if (changed.has("text")) this.#scheduleSuggestion();
+  }
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    if (this.hasUpdated) this.#scheduleSuggestion(); // Moving the element has cancelled its timer.
+  }
+
+  #scheduleSuggestion(): void {
     clearTimeout(this.#timer);
     // Without a suggestion, the import still classifies the note.
     this.#timer = window.setTimeout(() => void this.#suggest(this.text).catch(() => {}), this.suggested ? SUGGESTION_PAUSE_MS : 0);

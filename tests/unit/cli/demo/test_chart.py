@@ -7,6 +7,7 @@ import pytest
 
 from consilium.cli.demo import chart
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.ingest.classification.table import network_table
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
 
@@ -15,7 +16,9 @@ HOSPITALS = (chart.at_st_anna, chart.at_northgate, chart.at_riverside)
 
 @pytest.mark.parametrize("records_at", HOSPITALS)
 def test_a_consent_to_the_general_records_covers_the_whole_chart(records_at):
-    payloads = prepare(parse_bundle(records_at(date(2028, 2, 29)))).payloads
+    payloads = prepare(
+        parse_bundle(records_at(date(2028, 2, 29))), network_table().with_screening(True)
+    ).payloads
     assert [payload.raw for payload in payloads if payload.classes != (GENERAL,)] == []
 
 
