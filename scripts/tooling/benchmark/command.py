@@ -28,6 +28,7 @@ from scripts.tooling.benchmark import (
     files,
     gateways,
     genomes,
+    growth,
     journal,
     observers,
     overload,
@@ -78,7 +79,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|state",
+        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
@@ -121,6 +122,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
         commands.add_parser("journal", help="what the backup journal adds to claims and readings")
     )
     patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
+    growth.add_options(commands.add_parser("growth", help="what requests cost with ten times the data"))
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
     for name in commands.choices.keys() - {"figures"}:
@@ -378,6 +380,8 @@ def main() -> int:
         measurements = asyncio.run(journal.run(options, progress))
     elif options.command == "patients":
         measurements = asyncio.run(patients.run(options, progress))
+    elif options.command == "growth":
+        measurements = asyncio.run(growth.run(options, progress))
     elif options.command == "steps":
         measurements = steps.run(options, progress)
     else:

@@ -32,7 +32,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
         await client.log_in()
         progress(f"loading a chart of {options.chart_records} records")
         sizes = {"warm_up": 0, "small": 0, "large": options.chart_records - CONDITIONS}
-        patients = {name: await _load_chart(client, size) for name, size in sizes.items()}
+        patients = {name: await load_chart(client, size) for name, size in sizes.items()}
         numbers = itertools.count(options.chart_records)
 
         async def write(patient: str) -> None:
@@ -60,9 +60,9 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     return {"options": option_values(options), "median": results}
 
 
-async def _load_chart(client: Client, observation_count: int) -> str:
+async def load_chart(client: Client, observation_count: int, family: str = "") -> str:
     """Create a patient with this many Observations and CONDITIONS Conditions, and return their id."""
-    patient = await client.create(new_patient())
+    patient = await client.create(new_patient() | ({"name": [{"family": family}]} if family else {}))
     resources = [
         {
             "resourceType": "Condition",
