@@ -64,7 +64,8 @@ def test_the_accuracy_table_has_a_row_for_each_topic():
     )
 
 
-def test_the_screen_meets_its_targets_on_the_development_letters() -> None:
-    shares = measure.measure_letters(measure.LISTS / "letters.jsonl")
+@pytest.mark.parametrize("name", ["letters.jsonl", "unseen_letters.jsonl"])
+def test_the_screen_meets_its_targets(name) -> None:
+    shares = measure.measure_letters(measure.LISTS / name)
     assert shares["sensitive letters missed"].ratio >= 0.98
     assert shares["ordinary letters withheld"].ratio >= 0.9
