@@ -35,7 +35,7 @@ from consilium.storage.events import (
     read_events_of_kinds,
 )
 from consilium.storage.height import TIP_BYTES_MAX, SeenAt, Tip, decode_position, height_writes, seen_in
-from consilium.storage.kv import KeyValue, Write, get_without_compaction
+from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
 from consilium.storage.recent_events import RecentEvents
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.state import NODE_CACHE_BYTES, VALUE_CACHE_BYTES, StateAt, StateStore
@@ -399,12 +399,10 @@ class ChainStore:
         cached_page = self._recent_events.of_kinds(after, limit, kinds, tip_height)
         return cached_page or read_events_of_kinds(self._store, after, limit, kinds, tip_height)
 
-    def find_events(self, query: kind_index.Query, after: Place, limit: int) -> kind_index.Found:
-        """Search for events of some kinds after a cursor, with bounded work. Raises like `events`."""
+    def event_index(self, after: Place) -> tuple[KeyValueReader, int]:
+        """Return the store and `kind_index.indexed_below`, for a search after a cursor. Raises like `events`."""
         self._check_after_base(after)
-        return kind_index.search(
-            self._store, query, after, limit, self._kinds_indexed_below, self._tip.height
-        )
+        return self._store, self._kinds_indexed_below
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
         """Return the events about one 16-byte subject id, such as a patient, after a cursor and in order.

@@ -38,11 +38,11 @@ from consilium.runtime.files import load_node_key, load_token
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.chain import ChainStore
-from consilium.storage.isolated import IsolatedStore
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.filtered import FilteredStore
+from consilium.storage.vault.isolated import IsolatedStore
 from consilium.storage.vault.private_data import PrivateDataIndex
 
 PASSPHRASE_VARIABLE: Final = INSTITUTION_VARIABLE

@@ -34,10 +34,10 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
 from consilium.runtime.periodic import periodically
 from consilium.storage.kv import KeyValue
-from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.anchors import AnchorIndex
+from consilium.storage.vault.pending_attestations import PendingErasures
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import PrivateDataIndex
 

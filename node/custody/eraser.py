@@ -31,8 +31,8 @@ from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
-from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.vault.anchors import BEFORE_ALL, AnchorIndex
+from consilium.storage.vault.pending_attestations import PendingErasures
 from consilium.storage.vault.port import EnvelopeStore, Undeleted
 
 EVENTS_PAGE: Final = 1_000

@@ -49,6 +49,7 @@ from consilium.node.services.signaling.api import SignalingApi
 from consilium.node.services.staff_access.custodian import ReleaseCheck
 from consilium.node.services.staff_access.employer import Employer
 from consilium.node.services.staff_directory.service import StaffDirectory
+from consilium.node.stores.event_search import Query, find_events
 from consilium.node.stores.exposed_patients import exposed_page
 from consilium.node.stores.institutions import institutions_in
 from consilium.node.stores.receipts import ReceiptBuilder
@@ -56,7 +57,6 @@ from consilium.runtime.batching import SharedThread
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
-from consilium.storage.kind_index import Query
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -507,7 +507,7 @@ class Service:
         in_thread = asyncio.to_thread if is_stream or subject is None else self._subject_reads.run
         rows = store.cached_events(start, limit) if subject is None else None
         if kinds is not None and (rows is None or len(rows) == limit):
-            rows, end = await in_thread(partial(store.find_events, Query(kinds, subject), start, limit))
+            rows, end = await in_thread(partial(find_events, store, Query(kinds, subject), start, limit))
         else:
             if rows is None:
                 read = store.events if subject is None else partial(store.events_of, subject)

@@ -7,8 +7,8 @@ from typing import Final
 from consilium.contracts.people.identity import ENROLLED, INSTITUTION, Enrolled
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.node.stores.event_search import Query, find_events
 from consilium.storage.chain import ChainStore, Place
-from consilium.storage.kind_index import Query
 
 EVENTS_PAGE: Final = 1_000
 _UNSPONSORED: Final = Query((ENROLLED.name,), has_single_subject=True)
@@ -20,6 +20,6 @@ def institutions_in(chain: ChainStore) -> list[bytes]:
     enrolments: list[Enrolled] = []
     position: Place | None = Place(-1, -1)
     while position is not None:
-        page, position = chain.find_events(_UNSPONSORED, position, EVENTS_PAGE)
+        page, position = find_events(chain, _UNSPONSORED, position, EVENTS_PAGE)
         enrolments += [codec.decode(event.data, Enrolled, EVENT_BYTES_MAX) for _, event in page]
     return [enrolment.identity for enrolment in enrolments if enrolment.kind == INSTITUTION]

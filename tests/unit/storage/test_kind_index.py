@@ -6,9 +6,10 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ledger.execution import Event
+from consilium.node.stores import event_search
+from consilium.node.stores.event_search import Query
 from consilium.storage import kind_index, schema
 from consilium.storage.events import EVENTS_PER_ROW, Place, event_writes
-from consilium.storage.kind_index import Query
 from consilium.storage.kv import MemoryKV
 from tests.unit.storage.chain_fixtures import Run
 
@@ -32,7 +33,7 @@ def store_of(heights, mark):
 def all_found(store, query, tip_height, after=BEFORE_ALL, limit=1_000):
     found = []
     while after is not None:
-        page, after = kind_index.search(
+        page, after = event_search.search(
             store, query, after, limit, kind_index.indexed_below(store), tip_height
         )
         assert len(page) <= limit
@@ -69,7 +70,10 @@ def test_a_search_matches_a_list_at_every_stage_of_the_index(heights, query, aft
         and (len(one.subjects) == 1 or not query.has_single_subject)
     ]
     store = store_of(heights, mark)
-    with mock.patch.multiple(kind_index, CATCH_UP_EVENTS=30, SCANNED_EVENTS_MAX=20, MISSES_MAX=2):
+    with (
+        mock.patch.object(kind_index, "CATCH_UP_EVENTS", 30),
+        mock.patch.multiple(event_search, SCANNED_EVENTS_MAX=20, MISSES_MAX=2),
+    ):
         assert all_found(store, query, tip_height, after, limit) == expected
         while (mark := kind_index.indexed_below(store)) <= tip_height:
             store.write(kind_index.catch_up_writes(store, mark, tip_height)[0], sync=False)
@@ -111,4 +115,4 @@ def test_a_store_without_the_index_builds_it_across_commits_and_restarts(monkeyp
     assert kind_index.indexed_below(store) == run.chain.tip.height + 1
     everything = run.chain.events(BEFORE_ALL, 1_000)
     query = Query({one.kind for _, one in everything})
-    assert run.chain.find_events(query, BEFORE_ALL, 1_000) == (everything, None)
+    assert event_search.find_events(run.chain, query, BEFORE_ALL, 1_000) == (everything, None)

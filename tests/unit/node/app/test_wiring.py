@@ -36,7 +36,7 @@ from consilium.p2p.mesh import Mesh
 from consilium.runtime.files import create_token, load_node_key, read_secret
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import MemoryKV, Write
-from consilium.storage.pending_attestations import PendingErasures
+from consilium.storage.vault.pending_attestations import PendingErasures
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.chain import until

@@ -29,10 +29,10 @@ from consilium.node.custody.replication import Replicator
 from consilium.node.peers.messages import Kind
 from consilium.storage.chain import Place
 from consilium.storage.kv import MemoryKV
-from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.pending_attestations import PendingErasures
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import PrivateDataIndex
 from consilium.testkit.memory.chain import FakePeers

@@ -19,7 +19,8 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import FOUNDER
 from consilium.node.rpc import service as services
 from consilium.node.rpc.status import STALE, STALE_TIP_MS
-from consilium.storage import events, kind_index
+from consilium.node.stores import event_search
+from consilium.storage import events
 from consilium.storage.chain import Place
 from consilium.testkit.memory.chain import VALID_MS, ChainHarness, HostedNode, wallet_of
 from consilium.testkit.memory.service import running, service_of
@@ -169,7 +170,7 @@ async def test_events_are_filtered_by_kind_and_subject(
 async def test_a_search_that_takes_several_steps_misses_nothing(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(kind_index, "SCANNED_EVENTS_MAX", 1)
+    monkeypatch.setattr(event_search, "SCANNED_EVENTS_MAX", 1)
     node = HostedNode(four)
     service, everything = service_of(node), populate(node, heights=3)
     kinds = frozenset(["identity.enrolled"])

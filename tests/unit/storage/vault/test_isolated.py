@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from consilium.ledger.errors import Refused, StoreFailed
-from consilium.storage.isolated import IsolatedStore
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.isolated import IsolatedStore
 
 
 class Failing(MemoryKV):

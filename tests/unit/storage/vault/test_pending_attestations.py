@@ -6,7 +6,7 @@ from hypothesis import given, strategies as st
 
 from consilium.storage import schema
 from consilium.storage.kv import MemoryKV
-from consilium.storage.pending_attestations import PendingErasures
+from consilium.storage.vault.pending_attestations import PendingErasures
 
 ERASURES = st.integers(0, 5).map(lambda number: number.to_bytes(16, "big"))
 STEPS = st.lists(
