@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue, Write
-from consilium.storage.vault.scrubbing import scrub
+from consilium.storage.scrubbing import scrub
 
 COMPARTMENT_BYTES: Final = 16
 SHARE_KEY_BYTES: Final = 1 + COMPARTMENT_BYTES + 8

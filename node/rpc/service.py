@@ -24,6 +24,7 @@ from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import Event
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.custodian import Custodian, ReleasedFile
 from consilium.node.custody.custody import Custody
@@ -505,13 +506,13 @@ class Service:
             return [], None
         # Every block wakes all streams, so their reads must not queue ahead of queries.
         in_thread = asyncio.to_thread if is_stream or subject is None else self._subject_reads.run
-        rows = store.cached_events(start, limit) if subject is None else None
-        if kinds is not None and (rows is None or len(rows) == limit):
+        cached_rows = store.cached_events(start, limit) if subject is None else None
+        rows: list[tuple[Place, Event]]
+        if kinds is not None and (cached_rows is None or len(cached_rows) == limit):
             rows, end = await in_thread(partial(find_events, store, Query(kinds, subject), start, limit))
         else:
-            if rows is None:
-                read = store.events if subject is None else partial(store.events_of, subject)
-                rows = await in_thread(partial(read, start, limit))
+            read = store.events if subject is None else partial(store.events_of, subject)
+            rows = await in_thread(partial(read, start, limit)) if cached_rows is None else cached_rows
             end = rows[-1][0] if len(rows) == limit else None
         events = [
             EventAt(Cursor(position.height, position.index), event)

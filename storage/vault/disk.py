@@ -23,6 +23,7 @@ from consilium.ledger.errors import Refused, StoreFailed
 from consilium.runtime.clock import wall_ms
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue, Write
+from consilium.storage.scrubbing import scrub
 from consilium.storage.vault.port import (
     ENVELOPE_BYTES_MAX,
     LIST_DIGESTS_MAX,
@@ -33,7 +34,6 @@ from consilium.storage.vault.port import (
     checked_envelopes,
 )
 from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
-from consilium.storage.vault.scrubbing import scrub
 from consilium.storage.vault.streams import Receiving, ResumableUpload
 
 __all__ = ["EnvelopeStore", "Incoming", "Totals", "Vault"]

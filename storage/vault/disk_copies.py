@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue, Write
+from consilium.storage.scrubbing import scrub
 from consilium.storage.vault.port import PIECE_BYTES
 from consilium.storage.vault.rows import Row
-from consilium.storage.vault.scrubbing import scrub
 
 
 class DiskCopies:

@@ -28,7 +28,7 @@ export async function renewErasedKeys(session: Session, save: (wallet: Wallet) =
   for (const { compartment, epoch } of await erasedKeys(session)) {
     const { commitments, custodians } = await session.state("epoch", compartment, epoch);
     // An interrupted attempt may still publish the secret that it has saved.
-    const saved = session.wallet.compartments.find((kept) => kept.compartment === compartment && kept.epoch === epoch + 1)?.secret;
+    const saved = session.wallet.compartments.find((kept: { compartment: string; epoch: number }) => kept.compartment === compartment && kept.epoch === epoch + 1)?.secret;
     const secret = saved && saved.custodians === custodians.length ? saved : makeSecret(commitments.length, custodians.length);
     session.wallet = session.wallet.keeping({ compartment, epoch: epoch + 1, secret });
     await save(session.wallet);

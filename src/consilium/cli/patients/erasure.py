@@ -21,7 +21,6 @@ from consilium.appkit.cli.signing import Made, Signer, anybody, institution, sig
 from consilium.cli.consent.linked_denials import LinkedAccount
 from consilium.cli.context.nodes import target
 from consilium.cli.patients import linked_erasure
-from consilium.cli.patients.erased_keys import renew_after_erasure
 from consilium.cli.patients.erasure_output import (
     certified_value,
     describe_certificate,
@@ -33,6 +32,7 @@ from consilium.cli.patients.erasure_output import (
     verdict_value,
 )
 from consilium.cli.patients.retained_data import describe_retained, retained_value
+from consilium.cli.records.erased_keys import renew_after_erasure
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate

@@ -12,7 +12,7 @@ from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.signing import unsigned
 from consilium.cli.context.write_reasons import reason_value
-from consilium.cli.patients.erased_keys import ask_for_keys
+from consilium.cli.records.erased_keys import ask_for_keys
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.session import Session
 from consilium.contracts.descriptions import describe_written

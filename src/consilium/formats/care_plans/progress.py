@@ -127,7 +127,13 @@ class Progress:
     """
 
     def __init__(
-        self, records: Sequence[ChartRecord], tables: Tables, today: date, *, is_complete: bool, is_hidden: Callable[[Concept], bool] = lambda _concept: False,
+        self,
+        records: Sequence[ChartRecord],
+        tables: Tables,
+        today: date,
+        *,
+        is_complete: bool,
+        is_hidden: Callable[[Concept], bool] = lambda _concept: False,
     ) -> None:
         self._today = today
         self._is_complete = is_complete

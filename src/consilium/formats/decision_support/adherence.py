@@ -85,7 +85,13 @@ class _Fill(NamedTuple):
     problem: str
 
 
-def measure(chart: Chart, last_day: date, unknown_reason: str = "", *, unknown_reason_for: Callable[[Concept], str] = lambda _concept: "") -> list[Adherence]:
+def measure(
+    chart: Chart,
+    last_day: date,
+    unknown_reason: str = "",
+    *,
+    unknown_reason_for: Callable[[Concept], str] = lambda _concept: "",
+) -> list[Adherence]:
     """Return the adherence to each medication that was dispensed in the 365 days that end on `last_day`. This blocks.
 
     Pass `unknown_reason` if the reader may not see every ordinary dispense. All results are then unknown.

@@ -24,10 +24,9 @@ from consilium.ingest.classification.file_text import (
 )
 from consilium.ingest.classification.languages import is_supported_tag, is_supported_text
 from consilium.ingest.classification.letter_search import letter_categories
-from consilium.ingest.classification.links import SourcedResource, plain_reference
+from consilium.ingest.classification.links import ORIGINAL_TITLE, SourcedResource, plain_reference
 from consilium.ingest.classification.texts import NAME_CHARS_MAX, is_timestamp, texts_of
 from consilium.ingest.classification.word_list import letter_words
-from consilium.ingest.readers.original import ORIGINAL_TITLE
 
 LETTER_TYPES: Final = frozenset(
     {"ClinicalImpression", "Composition", "DiagnosticReport", "DocumentReference"}

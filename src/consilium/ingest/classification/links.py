@@ -19,6 +19,8 @@ _TYPE_AND_ID: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_hi
 """Matches the type and id at the end of a reference, on any server."""
 VISIT_NUMBER: Final = "visit-number"
 """The prefix of the name by which a screened letter from HL7 v2 refers to an earlier visit."""
+ORIGINAL_TITLE: Final = "The original of records that were made from it"
+"""The attachment title by which the importer recognises an original, also one from an earlier release."""
 
 
 class SourcedResource(NamedTuple):

@@ -143,7 +143,7 @@ def _note_death(
         record_ids.add(version.fingerprint.record)
     if stored_ids is None and not record_ids and not is_new_chart:
         return  # Another record of an earlier release may report a death, and the backfill will read it.
-    if record_ids != stored_ids:
+    if frozenset(record_ids) != stored_ids:
         recorded_deaths.put(transaction, patient, record_ids)
     if stored_ids and not record_ids:
         care_plans.check_at(transaction, patient, now_ms + RECORDING_MS)

@@ -12,13 +12,12 @@ import json
 from collections.abc import Sequence
 from typing import Final
 
+from consilium.ingest.classification.links import ORIGINAL_TITLE as ORIGINAL_TITLE
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.validation.problems import Problem
 
 ORIGINAL_BYTES_MAX: Final = 12 * 1024**2
 """Base64 adds a third, and the result must fit the resource size limit."""
-ORIGINAL_TITLE: Final = "The original of records that were made from it"
-"""The attachment title by which the importer recognises an original, also one from an earlier release."""
 
 
 def original_document(

@@ -26,8 +26,8 @@ from consilium.node.custody.erasure_guard import (
 from consilium.node.custody.replication import CLOCKS_APART_MS_MAX
 from consilium.node.stores import disk
 from consilium.storage.kv import MemoryKV
+from consilium.storage.scrubbing import unscrubbed
 from consilium.storage.vault.anchors import AnchoredInState
-from consilium.storage.vault.scrubbing import unscrubbed
 from tests.unit.node.custody.eraser_fixtures import of_patient, of_record
 from tests.unit.node.custody.replication_fixtures import (
     COMPARTMENT,

@@ -71,4 +71,6 @@ async def cards(_context: JobContext, person: PersonChart) -> list[decision_supp
 
 
 async def _measure(person: PersonChart) -> list[adherence.Adherence]:
-    return await asyncio.to_thread(adherence.measure, person.chart, person.chart.today, unknown_reason_for=person.unknown_reason_for)
+    return await asyncio.to_thread(
+        adherence.measure, person.chart, person.chart.today, unknown_reason_for=person.unknown_reason_for
+    )

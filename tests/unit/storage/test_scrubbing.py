@@ -10,13 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from consilium.storage import leveldb, schema
+from consilium.storage import leveldb, schema, scrubbing
 from consilium.storage.kv import KeyValue, MemoryKV
 from consilium.storage.leveldb import LevelKV
+from consilium.storage.scrubbing import scrub, unscrubbed
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import scrubbing
 from consilium.storage.vault.disk import Vault
-from consilium.storage.vault.scrubbing import scrub, unscrubbed
 from tests.support.folders import contents_of
 from tests.unit.storage.vault.disk_fixtures import digest_of, entry
 
