@@ -238,10 +238,11 @@ async def test_a_patient_goes_from_admission_to_her_family_doctor_under_the_defa
             }
             assert letters == {summary_id: DISCHARGE_SUMMARY}
             assert (await family_doctor.get(f"/fhir/DocumentReference/{sensitive_id}")).status in (403, 404)
-            for gateway, doctor in ((hospital, ward_doctor), (practice, family_doctor)):
+            await cluster.wait_level()
+            for gateway, doctors in ((hospital, (ward_doctor, family_doctor)), (practice, (family_doctor,))):
                 auditor = await gateway.person("Audrey", "audit.auditor")
                 audit = (await auditor.get(f"/apps/audit/accesses?patient={patient}")).json
-                assert doctor.wallet.identity.hex() in {access["reader"] for access in audit["accesses"]}
-                # An auditor knows only her own institution's care relationships (docs/adr/0220).
-                institution = cluster.session(gateway.index).identity.hex()
-                assert [flag for flag in audit["flags"] if flag["institution"] == institution] == []
+                readers = {access["reader"] for access in audit["accesses"]}
+                assert {doctor.wallet.identity.hex() for doctor in doctors} <= readers
+                assert (audit["flags"], audit["gaps"]) == ([], [])
+                assert (await auditor.get("/apps/audit/accesses")).json["flags"] == []

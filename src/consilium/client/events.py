@@ -119,13 +119,18 @@ class EventCursor:
         Raises:
             Refused: `rpc.behind` if no node has reached the stored position, and other `rpc.*` codes.
         """
-        # A position with index -1 lies before a block that need not exist yet.
-        height = await self._rpc.certified_height(self.position.height if self.position.index >= 0 else 0)
+        height = await self._certified_height()
         async for event in events_of(self._rpc, self._kinds, self._subject, self.position):
             if event.cursor.height > height:
                 return
             yield event
             await self._advance(event)
+
+    async def peek(self, limit: int) -> list[EventAt]:
+        """Return up to `limit` of the next certified events, without handling them. Raises as `read` does."""
+        height = await self._certified_height()
+        page = await self._rpc.events(self.position, limit, self._kinds, self._subject)
+        return [event for event in page if event.cursor.height <= height]
 
     async def follow(self) -> AsyncGenerator[EventAt, None]:
         """Yield each event as soon as it is certified, without end and across lost connections.
@@ -141,6 +146,10 @@ class EventCursor:
                     await wait_until_visible(self._rpc, height=visible_height)
                 yield event
                 await self._advance(event)
+
+    async def _certified_height(self) -> int:
+        # A position with index -1 lies before a block that need not exist yet.
+        return await self._rpc.certified_height(self.position.height if self.position.index >= 0 else 0)
 
     async def _advance(self, event: EventAt) -> None:
         if self._save is not None:

@@ -34,6 +34,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.audit.log",
     "consilium.gateway.audit.spool",
     "consilium.gateway.oversight.flag_reviews",
+    "consilium.gateway.oversight.access_tables",
     "consilium.database.staff_reads",
     "consilium.database.new_staff",
     "consilium.database.care_plans",

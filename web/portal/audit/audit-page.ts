@@ -33,7 +33,7 @@ export interface Results {
   total: number;
   flags: Flag[];
   flags_total: number;
-  gaps: ("ledger" | "local" | "baseline")[];
+  gaps: ("ledger" | "local" | "baseline" | "filling" | "erased")[];
   rules: Record<string, number>;
   names: Record<string, string>;
 }

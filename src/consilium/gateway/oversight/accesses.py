@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from consilium.client.rpc import EventAt
 from consilium.client.rpc.local_access_log import OwnReading
 from consilium.contracts.access import accounting
 from consilium.contracts.access.access import Decision
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
 from consilium.ledger import codec
-from consilium.ledger.execution import EVENT_BYTES_MAX, Event
+from consilium.ledger.execution import EVENT_BYTES_MAX
 
 BREAK_GLASS: Final = "break-glass"
 OWN_RECORDS: Final = "own-records"
 VISIT_MS: Final = 10 * 60 * 1_000
-"""Local reads within this time of the first one count as a single access, because a chart is read in parts."""
+"""Reads within this time of the first one count as a single access, because a chart is read in parts."""
+PARTS_MAX: Final = 256
 EVENT_KINDS: Final = (accounting.DECIDED.name, accounting.RELEASED.name, accounting.OPENED.name)
 
 
@@ -50,39 +52,126 @@ class Access(msgspec.Struct, kw_only=True):
     flags: list[str] = []
 
 
-def from_events(events: Iterable[Event]) -> list[Access]:
-    """Return the accesses that events of EVENT_KINDS describe, oldest first."""
-    accesses: list[Access] = []
-    counts_by_access: dict[str, dict[int, int]] = {}
-    for event in events:
+class Release(NamedTuple):
+    """A custodian's report of how many records it has released on one verdict of a decision."""
+
+    decision: str
+    verdict: int
+    records: int
+
+
+class Part(msgspec.Struct):
+    """One decision, local read or opened summary. The parts of one opening of a chart make one `Access`.
+
+    Attributes:
+        id: The id of the decision or summary, or the hash of the local log's entry.
+        height: The block of the event, and `reported_ms` its time.
+        reading: The local log's entry, which is the proof in an export.
+        released: The number of released records for each verdict.
+        is_unrelated: Whether the reader is one of our staff, and needed a relationship but had none.
+    """
+
+    id: str
+    access: Access
+    height: int = 0
+    reported_ms: int = 0
+    reading: OwnReading | None = None
+    released: dict[int, int] = {}
+    is_unrelated: bool = False
+
+    def add_release(self, release: Release) -> None:
+        """Count a release. Several custodians release parts of the same records, so the largest report counts."""
+        self.released[release.verdict] = max(self.released.get(release.verdict, 0), release.records)
+
+
+class Openings:
+    """Assigns each part to the opening that it continues, or begins a new one."""
+
+    def __init__(self) -> None:
+        self._latest: dict[str, tuple[int, int, int]] = {}
+        """The number, start time and count of parts of the latest opening with each name."""
+
+    def begin(self, access: Access, number: int, part_count: int = 1) -> None:
+        """Note an opening that later parts may continue."""
+        if (name := opening_name(access)) is not None:
+            self._latest[name] = number, access.time_ms, part_count
+
+    def join(self, access: Access, new_number: int) -> int:
+        """Return the number of a part's opening, which is `new_number` if the part begins one."""
+        if (name := opening_name(access)) is not None and name in self._latest:
+            number, start_ms, part_count = self._latest[name]
+            if abs(access.time_ms - start_ms) <= VISIT_MS and part_count < PARTS_MAX:
+                self._latest[name] = number, start_ms, part_count + 1
+                return number
+        self.begin(access, new_number)
+        return new_number
+
+
+def opening_name(access: Access) -> str | None:
+    """Return what the parts of one opening share. Each denial and each summary is an access of its own."""
+    if not access.allowed or access.source == "summary":
+        return None
+    return " ".join(
+        (access.source, access.reader, access.institution, access.patient, access.emergency, access.purpose)
+    )
+
+
+def combine(parts: Sequence[Part]) -> Access:
+    """Return the access that the parts of one opening make. It has the id and the time of the first."""
+    if reads := [part.reading for part in parts if part.reading is not None]:
+        return from_visit(reads)
+    if (first := parts[0].access).source != "ledger":
+        return msgspec.structs.replace(first)
+    counts = [part.access.records for part in parts if part.access.records is not None]
+    return msgspec.structs.replace(
+        first,
+        bases=sorted({basis for part in parts for basis in part.access.bases}),
+        records=sum(counts) if len(counts) == len(parts) else None,
+        released=sum(sum(part.released.values()) for part in parts),
+    )
+
+
+def from_events(events: Iterable[EventAt]) -> tuple[list[Part], list[Release]]:
+    """Return the parts and the releases that events of EVENT_KINDS describe, oldest first."""
+    parts: list[Part] = []
+    releases: list[Release] = []
+    for event_at in events:
+        event, access = event_at.event, None
         if event.kind == accounting.DECIDED.name:
             decision = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
             if decision.patient is not None:
                 access_id = _ledger_id(event.transaction, event.operation, decision.patient)
-                accesses.append(
-                    _ledger_access(access_id, event.time_ms, decision, decision.patient, decision.lines)
-                )
+                access = _ledger_access(access_id, event.time_ms, decision, decision.patient, decision.lines)
         elif event.kind == accounting.RELEASED.name:
             release = codec.decode(event.data, accounting.RecordsReleased, EVENT_BYTES_MAX)
             access_id = _ledger_id(release.request, release.request_operation, release.patient)
-            counts = counts_by_access.setdefault(access_id, {})
-            # Several custodians release parts of the same records.
-            counts[release.verdict] = max(counts.get(release.verdict, 0), release.records)
+            releases.append(Release(access_id, release.verdict, release.records))
         elif event.kind == accounting.OPENED.name:
-            disclosure = codec.decode(event.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX)
-            accesses.append(
-                from_summary(
-                    disclosure.glass,
-                    disclosure.opened_ms,
-                    disclosure.opener,
-                    disclosure.institution,
-                    disclosure.patient,
-                )
+            summary = codec.decode(event.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX)
+            access = from_summary(
+                summary.glass, summary.opened_ms, summary.opener, summary.institution, summary.patient
             )
-    for access in accesses:
-        if access.source == "ledger":
-            access.released = sum(counts_by_access.get(access.id, {}).values())
-    return accesses
+        if access is not None:
+            parts.append(Part(access.id, access, event_at.cursor.height, event.time_ms))
+    return parts, releases
+
+
+def openings_in(events: Iterable[EventAt]) -> list[list[Part]]:
+    """Return the parts that events of EVENT_KINDS describe, with their releases, and grouped by opening."""
+    parts, releases = from_events(events)
+    parts_by_id = {part.id: part for part in parts}
+    for release in releases:
+        if release.decision in parts_by_id:
+            parts_by_id[release.decision].add_release(release)
+    openings, parts_by_opening = Openings(), dict[int, list[Part]]()
+    for number, part in enumerate(parts):
+        parts_by_opening.setdefault(openings.join(part.access, number), []).append(part)
+    return list(parts_by_opening.values())
+
+
+def from_reading(reading: OwnReading) -> Part:
+    """Return the part that an entry of the local log describes."""
+    return Part(reading.hash.hex(), from_visit([reading]), reading=reading)
 
 
 def from_decision(

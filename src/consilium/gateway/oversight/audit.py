@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Annotated, Any, Final, Literal, cast
@@ -10,7 +11,7 @@ from typing import Annotated, Any, Final, Literal, cast
 import msgspec
 import structlog
 
-from consilium.appkit.route_context import Context
+from consilium.appkit.route_context import Context, JobContext
 from consilium.appkit.routes import Request, Response, RouteError
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.charts.accounting_export import instant
@@ -22,7 +23,10 @@ from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.applications.context import RouteContext
 from consilium.gateway.core import request_facts
-from consilium.gateway.oversight import audit_data, audit_export, flag_reviews
+from consilium.gateway.oversight import access_search, accesses, audit_export, flag_reviews
+from consilium.gateway.oversight.access_indexer import AccessIndexer
+from consilium.gateway.oversight.access_search import Matches, Person, whole_utc_days
+from consilium.gateway.oversight.accesses import Access, Part
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
 from consilium.gateway.oversight.explorer import path_id
 from consilium.gateway.oversight.flags import BASELINE_DAYS, Flag, Rule
@@ -34,17 +38,17 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 DEFAULT_DAYS: Final = 7
 PERIOD_DAYS_MAX: Final = 366
 ROWS_MAX: Final = 2_000
-"""The maximum number of accesses or flags in a response or an export."""
-ID_DIGITS_MIN: Final = 8
-"""The minimum number of digits in a search for an id, as the portal shows them. A shorter text, such as "Ada", is
-treated as a name.
-"""
+"""The maximum number of accesses or flags in a response, and of accesses in an export."""
+EXPORT_ROWS_MAX: Final = 10_000
+ERASED_PATIENTS_MAX: Final = 10
+"""The most erased patients whose accesses one export looks up on the ledger."""
 NAMES_MAX: Final = 100
 COMMENT_CHARS_MAX: Final = 2_000
 EMERGENCY_DAYS: Final = 90
 EMERGENCY_TIMEOUT_S: Final = 5.0
 
 _EPOCH: Final = date(1970, 1, 1)
+_LEDGER_ENTRY: Final = re.compile(r"ledger-[0-9a-f]+-[0-9]+-([0-9a-f]{32})")
 _log = structlog.get_logger("gateway")
 
 Text = Annotated[str, msgspec.Meta(max_length=200)]
@@ -102,39 +106,30 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
     search_filter, status = request.parameters, await context.session.rpc.status()
     first_day, last_day, period = _period(search_filter, status)
     patient = await _patient(context, search_filter.patient)
-    utc_days = _whole_utc_days(period)
-    audit_log = await _load(context, status, utc_days)
-    names, person_query = await known_names(context, status), search_filter.person.strip().casefold()
-    digits = "".join(person_query.split())
-
-    def is_person(reader_id: str) -> bool:
-        return (len(digits) >= ID_DIGITS_MIN and reader_id.startswith(digits)) or person_query in names.get(
-            reader_id, ""
-        ).casefold()
-
-    matching_readers = set(filter(is_person, {access.reader for access in audit_log.accesses}))
-    matching_accesses = [
-        access
-        for access in audit_log.accesses
-        if access.reader in matching_readers
-        and patient in ("", access.patient)
-        # An access from before the loaded days was reported late, and belongs to the period of its report.
-        and (access.time_ms in period or access.time_ms not in utc_days)
-    ]
-    flag_keys = {
-        (rule, access.reader, access.time_ms // DAY_MS * DAY_MS)
-        for access in matching_accesses
-        for rule in access.flags
-    }
-    flags = [flag for flag in audit_log.flags if (flag.rule, flag.reader, flag.day_ms) in flag_keys]
+    gaps = await _indexer(context).catch_up(whole_utc_days(period))
+    names, person = await known_names(context, status), None
+    if person_query := search_filter.person.strip().casefold():
+        named_ids = [reader for reader, name in names.items() if person_query in name.casefold()]
+        person = Person(named_ids, "".join(person_query.split()))
+    database = context.database
+    if patient and await database.query(access_search.erased_among, database, [patient]):
+        openings, is_complete = await _openings_on_ledger(context, status, period, patient)
+        found = [accesses.combine(parts) for parts in reversed(openings)]
+        found = [access for access in found if person is None or person.matches(access.reader)]
+        matches = Matches(found[:ROWS_MAX], len(found), [], 0)
+        gaps = ["erased"] if is_complete else ["ledger", "erased"]
+    else:
+        matches = await database.query(
+            access_search.search, database, period, context.settings, ROWS_MAX, person, patient
+        )
     return {
         "first_day": first_day,
         "last_day": last_day,
-        "accesses": matching_accesses[:ROWS_MAX],
-        "total": len(matching_accesses),
-        "flags": await _with_reviews(context, flags[:ROWS_MAX]),
-        "flags_total": len(flags),
-        "gaps": audit_log.gaps,
+        "accesses": matches.accesses,
+        "total": matches.total,
+        "flags": await _with_reviews(context, matches.flags),
+        "flags_total": matches.flags_total,
+        "gaps": gaps,
         "rules": {**msgspec.structs.asdict(context.settings), "baseline_days": BASELINE_DAYS},
         "names": names,
     }
@@ -148,9 +143,11 @@ async def review_flag(context: Context, request: Request) -> dict[str, Any]:
         raise RouteError(Refused("gateway.denied", "another auditor must review a flag about you"), 403)
     status = await context.session.rpc.status()
     period = _period(Filter(new_review.day, new_review.day), status)[2]
-    audit_log = await _load(context, status, period)
+    await _indexer(context).catch_up(period)
     flag_key = (new_review.rule, new_review.reader, period.start)
-    flag = next((flag for flag in audit_log.flags if (flag.rule, flag.reader, flag.day_ms) == flag_key), None)
+    flag = await context.database.query(
+        access_search.find_flag, context.database, *flag_key, context.settings
+    )
     if flag is None:
         raise RouteError(
             Refused("gateway.not_found", "this rule has not flagged this person on this day"), 404
@@ -180,21 +177,16 @@ async def export_accesses(context: Context, request: Request) -> Response:
     """Return the archive of `audit_export` for the selected accesses."""
     rpc, selection = context.session.rpc, request.value
     status = await rpc.status()
-    utc_days = _whole_utc_days(_period(selection, status)[2])
-    audit_log = await _load(context, status, utc_days)
-    selected_ids = set(selection.entries)
-    selected_accesses = [access for access in audit_log.accesses if access.id in selected_ids]
-    if len(selected_accesses) < len(selected_ids):
-        message = (
-            f"{len(selected_ids) - len(selected_accesses)} of the entries were not found in this period; "
-            "search again"
-        )
+    utc_days = whole_utc_days(_period(selection, status)[2])
+    gaps = await _indexer(context).catch_up(utc_days)
+    selected, period_row_count = await _select(context, status, utc_days, set(selection.entries))
+    selected_accesses, reads = audit_export.rows_of(selected)
+    if len(selected_accesses) > EXPORT_ROWS_MAX:
+        message = f"these accesses have more than {EXPORT_ROWS_MAX} decisions; select fewer of them"
         raise RouteError(Refused("gateway.bad_request", message), 422, field="entries")
     await wait_until_visible(rpc)  # State is certified one block after its events.
     wallet = context.session.wallet
-    proof_keys = [
-        key for access in selected_accesses for key in audit_export.state_keys(access, audit_log.reads)
-    ]
+    proof_keys = [key for access in selected_accesses for key in audit_export.state_keys(access, reads)]
     keys = list(dict.fromkeys([*audit_export.signer_keys(wallet), *proof_keys]))
     receipts = dict(zip(keys, await in_parts(keys, rpc.state_receipt), strict=True))
     manifest = audit_export.Manifest(
@@ -203,8 +195,8 @@ async def export_accesses(context: Context, request: Request) -> Response:
         first_day=_utc_day(utc_days.start),
         last_day=_utc_day(utc_days[-1]),
         entries=len(selected_accesses),
-        period_entries=len(audit_log.accesses),
-        gaps=audit_log.gaps,
+        period_entries=period_row_count,
+        gaps=gaps,
     )
     names, chain_id = await known_names(context, status), context.session.chain_id
     return Response(
@@ -214,7 +206,7 @@ async def export_accesses(context: Context, request: Request) -> Response:
             chain_id,
             manifest,
             selected_accesses,
-            audit_log.reads,
+            reads,
             receipts,
             names,
         )
@@ -247,7 +239,7 @@ async def list_emergencies(context: Context, _: Request) -> dict[str, Any]:
         codec.decode(event.data, emergency.Declared, EVENT_BYTES_MAX).glass
         if event.kind == emergency.DECLARED.name
         else codec.decode(event.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX).glass
-        for event in reversed(history.events)
+        for event in (event_at.event for event_at in reversed(history.events))
     ]
     emergency_ids = list(
         dict.fromkeys(
@@ -348,19 +340,14 @@ def _period(search_filter: Filter | Selection, status: Mapping[str, Any]) -> tup
     return first_day, last_day, range(int(start_s) * 1_000, (int(last_second_s) + 1) * 1_000)
 
 
-def _whole_utc_days(period: range) -> range:
-    """Widen a period to whole days in UTC. Flags count by those, so that all auditors review the same flags."""
-    return range(period.start // DAY_MS * DAY_MS, (period[-1] // DAY_MS + 1) * DAY_MS)
-
-
 def _utc_day(time_ms: int) -> str:
     ordinal = _EPOCH.toordinal() + time_ms // DAY_MS
     return date.fromordinal(min(max(ordinal, 1), date.max.toordinal())).isoformat()
 
 
-async def _patient(context: Context, search_text: str) -> str:
+async def _patient(context: Context, search_text: str) -> bytes | None:
     if not search_text.strip():
-        return ""
+        return None
     account = await context.account(search_text.strip())
     if account is None:
         message = (
@@ -368,11 +355,49 @@ async def _patient(context: Context, search_text: str) -> str:
         )
         raise RouteError(Refused("gateway.bad_request", message), 422, field="patient")
     request_facts.report_read([account])  # The logs show whom the auditor has searched for.
-    return account.hex()
+    return account
 
 
-async def _load(context: Context, status: Mapping[str, Any], period: range) -> audit_data.AuditData:
+async def index_accesses(context: JobContext) -> None:
+    """Bring the auditor's tables up to date. This is the background job."""
+    await _indexer(context).run()
+
+
+def _indexer(context: JobContext) -> AccessIndexer:
     gate = cast(RouteContext, context).services.gate
-    return await audit_data.load(
-        context.session, status, period, context.settings, context.database, gate.linked_accounts
+    return AccessIndexer(context.session, context.database, gate.linked_accounts)
+
+
+async def _openings_on_ledger(
+    context: Context, status: Mapping[str, Any], period: range, patient: bytes
+) -> tuple[list[list[Part]], bool]:
+    """Return the accesses to an erased patient, which only the ledger still has, and whether they are complete."""
+    history = await scan(context.session.rpc, status, accesses.EVENT_KINDS, period, subject=patient)
+    openings = await asyncio.to_thread(accesses.openings_in, history.events)
+    return [parts for parts in openings if parts[0].access.patient == patient.hex()], history.is_complete
+
+
+async def _select(
+    context: Context, status: Mapping[str, Any], period: range, entry_ids: set[str]
+) -> tuple[list[tuple[Access, list[Part]]], int]:
+    """Return the accesses with these ids and their parts, and the number of rows in an export of the whole period."""
+    database = context.database
+    selected, row_count = await database.query(
+        access_search.select, database, entry_ids, period, context.settings
     )
+    missing_ids = entry_ids - {access.id for access, _ in selected}
+    patients = {bytes.fromhex(match[1]) for match in map(_LEDGER_ENTRY.fullmatch, missing_ids) if match}
+    erased_patients = await database.query(access_search.erased_among, database, patients)
+    for patient in sorted(erased_patients)[:ERASED_PATIENTS_MAX]:
+        openings, _ = await _openings_on_ledger(context, status, period, patient)
+        row_count += sum(map(len, openings))
+        # A search in another time zone may have begun in the middle of an opening.
+        for parts in openings:
+            for index, part in enumerate(parts):
+                if part.id in missing_ids:
+                    selected.append((part.access, parts[index:]))
+                    missing_ids -= {later_part.id for later_part in parts[index:]}
+    if missing_ids:
+        message = f"{len(missing_ids)} of the entries were not found in this period; search again"
+        raise RouteError(Refused("gateway.bad_request", message), 422, field="entries")
+    return selected, row_count

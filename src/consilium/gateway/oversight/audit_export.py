@@ -2,7 +2,7 @@
 
     manifest.json           the format, the exporter, the period, the table's hash, and what had not been loaded
     manifest.sig            the exporting institution's signature of the manifest
-    accesses.csv            one row for each access
+    accesses.csv            one row for each decision, local access and emergency summary
     receipts/KEY.receipt    a state receipt for each decision, emergency and signing key, and for the exporter
     reads/ENTRY.json        the log entries of a local access, each with the reader's signature
 
@@ -32,7 +32,7 @@ from consilium.contracts.kernel.operation import ID_BYTES, KEY_BYTES
 from consilium.contracts.people.identity import IDENTITIES, INSTITUTION, KEYS
 from consilium.formats import csv_reader, csv_writer
 from consilium.gateway.oversight import accesses
-from consilium.gateway.oversight.accesses import Access
+from consilium.gateway.oversight.accesses import Access, Part
 from consilium.ledger import codec, crypto
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -61,7 +61,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         auditor: The id of the person who requested the export.
         entries: The number of rows.
-        period_entries: The number of accesses in the period, from which the auditor selected the rows.
+        period_entries: The number of rows in the whole period, from which the auditor selected.
     """
 
     format: str = FORMAT
@@ -76,6 +76,26 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     period_entries: int
     gaps: list[str]
     table_sha256: str = ""
+
+
+def rows_of(
+    selected: Sequence[tuple[Access, Sequence[Part]]],
+) -> tuple[list[Access], dict[str, list[OwnReading]]]:
+    """Return the table's rows, newest first, and the log entries of each local row.
+
+    Each decision of an opening has its own proof, and therefore its own row.
+    """
+    rows: list[Access] = []
+    reads: dict[str, list[OwnReading]] = {}
+    for access, parts in selected:
+        if access.source == "local":
+            # A log that was restored from a backup reuses the numbers of its lost entries.
+            row_id = f"{access.id}.{len(reads)}" if access.id in reads else access.id
+            reads[row_id] = [part.reading for part in parts if part.reading is not None]
+            rows.append(msgspec.structs.replace(access, id=row_id))
+        else:
+            rows += [msgspec.structs.replace(accesses.combine([part]), flags=access.flags) for part in parts]
+    return sorted(rows, key=lambda row: (row.time_ms, row.id), reverse=True), reads
 
 
 def signer_keys(institution: Wallet) -> list[bytes]:
@@ -279,4 +299,9 @@ class _Proofs:
                 return None
         # A retry repeats a signature within an access, but one request must not prove two accesses.
         self._signatures.update(reading.signature for reading in reads)
-        return accesses.from_visit(reads) if len(accesses.visits(reads)) == 1 else None
+        if len(accesses.visits(reads)) != 1:
+            return None
+        access = accesses.from_visit(reads)
+        return (
+            msgspec.structs.replace(access, id=access_id) if access_id.startswith(f"{access.id}.") else access
+        )

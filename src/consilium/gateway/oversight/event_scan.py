@@ -6,9 +6,8 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from consilium.client.rpc import Cursor, RpcClient
+from consilium.client.rpc import Cursor, EventAt, RpcClient
 from consilium.ledger.errors import Refused
-from consilium.ledger.execution import Event
 
 DAY_MS: Final = 24 * 60 * 60 * 1_000
 PAGE_EVENTS: Final = 1_000
@@ -19,7 +18,7 @@ SCAN_TIMEOUT_S: Final = 20.0
 class Scan(NamedTuple):
     """A period's events, oldest first. `is_complete` is False if a limit ended the scan or the node lacks the start."""
 
-    events: list[Event]
+    events: list[EventAt]
     is_complete: bool
 
 
@@ -54,12 +53,12 @@ async def scan(
     """Return at most EVENTS_MAX events of these kinds whose block times are in `period`."""
     start = await height_at(rpc, status, period.start)
     has_start = start == 0 or start > first_height(status)
-    cursor, events = Cursor(start, -1), list[Event]()
+    cursor, events = Cursor(start, -1), list[EventAt]()
     try:
         async with asyncio.timeout(timeout_s):
             while len(events) < EVENTS_MAX:
                 page = await rpc.events(cursor, PAGE_EVENTS, kinds, subject)
-                events += [event_at.event for event_at in page if event_at.event.time_ms in period]
+                events += [event_at for event_at in page if event_at.event.time_ms in period]
                 if len(page) < PAGE_EVENTS or page[-1].event.time_ms >= period.stop:
                     return Scan(events, has_start)
                 cursor = page[-1].cursor

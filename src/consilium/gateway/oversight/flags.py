@@ -5,26 +5,40 @@ A flag is a reason for an auditor to investigate. It does not prove misuse.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from statistics import median
+from collections.abc import Iterable
+from enum import IntEnum
 from typing import Annotated, Final, Literal
 
 import msgspec
 
 from consilium.contracts.access.treatment import Relationship
 from consilium.gateway.oversight.accesses import BREAK_GLASS, Access
-from consilium.gateway.oversight.event_scan import DAY_MS
 
 BASELINE_DAYS: Final = 30
-"""The number of earlier days with which the rules compare a person's accesses. No treatment relationship lasts longer,
-so these days also include the start of every relationship that was in force.
-"""
+"""The number of earlier days with which the rules compare a person's accesses."""
 EXEMPT_BASES: Final = frozenset({BREAK_GLASS, "legal-mandate", "policy", "representative"})
 """The access bases that are exempt from the relationship rule. The ledger has already checked a relationship or an
 authority for them, and every emergency has its own review.
 """
 
 Rule = Literal["volume", "relationship", "denials"]
+
+
+class AccessKind(IntEnum):
+    """How an access counts for the rules. The tables store these numbers."""
+
+    OTHER = 0
+    CHART = 1
+    UNRELATED = 2
+    DENIED = 3
+
+
+CHART_KINDS: Final = (AccessKind.CHART.value, AccessKind.UNRELATED.value)
+KINDS_BY_RULE: Final[dict[Rule, tuple[int, ...]]] = {
+    "volume": CHART_KINDS,
+    "relationship": (AccessKind.UNRELATED.value,),
+    "denials": (AccessKind.DENIED.value,),
+}
 
 
 class Thresholds(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,106 +76,35 @@ def opens_chart(access: Access) -> bool:
     long after a visit and for many patients a day.
     """
     is_lookup = access.source == "local" and access.records == 1
-    is_background_check = (access.reader, access.purpose) == (access.institution, "TREAT")
-    return access.allowed and not is_lookup and not is_background_check
+    return access.allowed and not is_lookup and not _is_background_check(access)
 
 
-def find_flags(
-    accesses: Iterable[Access],
-    relationships: Iterable[Relationship],
-    from_ms: int,
-    limits: Thresholds,
-    is_in_care: Callable[[Access], bool] = lambda access: False,
-) -> list[Flag]:
-    """Return the flags of the days from `from_ms` on, newest first, and add each rule to the accesses that met it.
-
-    `accesses` and `relationships` must reach BASELINE_DAYS further back. `is_in_care` says whether a care
-    relationship from the institution's daily work covers an access.
-    """
-    days_by_reader: dict[str, dict[int, list[Access]]] = {}
-    for access in accesses:
-        if access.institution:  # Patients, relatives and guests have no employer.
-            days_by_reader.setdefault(access.reader, {}).setdefault(access.time_ms // DAY_MS, []).append(
-                access
-            )
-    relationships_by_pair: dict[tuple[str, str], list[Relationship]] = {}
-    for relationship in relationships:
-        relationships_by_pair.setdefault(
-            (relationship.patient.hex(), relationship.institution.hex()), []
-        ).append(relationship)
-
-    def is_related(access: Access) -> bool:
-        return _is_treating(access, relationships_by_pair) or is_in_care(access)
-
-    flags: list[Flag] = []
-    for accesses_by_day in days_by_reader.values():
-        chart_counts = {
-            day: _count_charts(filter(opens_chart, day_accesses))
-            for day, day_accesses in accesses_by_day.items()
-        }
-        for day, day_accesses in accesses_by_day.items():
-            if day * DAY_MS >= from_ms:
-                baseline_counts = [
-                    chart_counts[earlier_day]
-                    for earlier_day in range(day - BASELINE_DAYS, day)
-                    if chart_counts.get(earlier_day)
-                ]
-                flags += _flags_of_day(day_accesses, baseline_counts, is_related, limits)
-    return sorted(flags, key=lambda flag: (-flag.day_ms, -flag.count, flag.reader, flag.rule))
+def kind_of(access: Access, *, is_unrelated: bool) -> AccessKind:
+    """Return how an access counts. Patients, relatives and guests have no employer, and are never flagged."""
+    if not access.institution:
+        return AccessKind.OTHER
+    if opens_chart(access):
+        return AccessKind.UNRELATED if is_unrelated else AccessKind.CHART
+    return AccessKind.OTHER if access.allowed else AccessKind.DENIED
 
 
-def _flags_of_day(
-    accesses: Sequence[Access],
-    baseline_counts: Sequence[int],
-    is_related: Callable[[Access], bool],
-    limits: Thresholds,
-) -> Iterable[Flag]:
-    chart_accesses = [access for access in accesses if opens_chart(access)]
-    chart_count, usual_count = (
-        _count_charts(chart_accesses),
-        median(baseline_counts) if baseline_counts else None,
-    )
-    is_high_volume = chart_count >= limits.charts_min and chart_count > limits.charts_factor * (
-        usual_count or 0
-    )
-    unrelated_accesses = [access for access in chart_accesses if not is_related(access)]
-    denied_accesses = [access for access in accesses if not access.allowed]
-    rule_matches: list[tuple[Rule, Sequence[Access], int]] = [
-        ("volume", chart_accesses if is_high_volume else [], chart_count),
-        ("relationship", unrelated_accesses, _count_charts(unrelated_accesses)),
-        (
-            "denials",
-            denied_accesses if len(denied_accesses) >= limits.denials_min else [],
-            len(denied_accesses),
-        ),
-    ]
-    for rule, flagged_accesses, count in rule_matches:
-        for access in flagged_accesses:
-            access.flags.append(rule)
-        if flagged_accesses:
-            yield Flag(
-                rule=rule,
-                reader=flagged_accesses[0].reader,
-                institution=flagged_accesses[0].institution,
-                day_ms=flagged_accesses[0].time_ms // DAY_MS * DAY_MS,
-                count=count,
-                charts=chart_count,
-                usual=usual_count,
-                baseline_days=len(baseline_counts),
-            )
+def needs_relationship(access: Access, own_institution: str) -> bool:
+    """Return whether an institution applies the relationship rule to a read. It knows only its own staff's care."""
+    is_own_staff = access.institution == own_institution and not _is_background_check(access)
+    return is_own_staff and access.allowed and EXEMPT_BASES.isdisjoint(access.bases)
 
 
-def _count_charts(accesses: Iterable[Access]) -> int:
-    return len({access.patient for access in accesses})
-
-
-def _is_treating(
-    access: Access, relationships_by_pair: Mapping[tuple[str, str], Sequence[Relationship]]
-) -> bool:
-    return not EXEMPT_BASES.isdisjoint(access.bases) or any(
-        relationship.begun_ms
+def is_treating(access: Access, relationships: Iterable[Relationship]) -> bool:
+    """Return whether one of the ledger's treatment relationships covers an access."""
+    return any(
+        (relationship.patient.hex(), relationship.institution.hex()) == (access.patient, access.institution)
+        and relationship.begun_ms
         <= access.time_ms
         < min(relationship.not_after, relationship.ended_ms or relationship.not_after)
         and (relationship.practitioners is None or bytes.fromhex(access.reader) in relationship.practitioners)
-        for relationship in relationships_by_pair.get((access.patient, access.institution), ())
+        for relationship in relationships
     )
+
+
+def _is_background_check(access: Access) -> bool:
+    return (access.reader, access.purpose) == (access.institution, "TREAT")

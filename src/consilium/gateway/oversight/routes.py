@@ -5,8 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from consilium.appkit.routes import Role, Route, Routes
-from consilium.gateway.oversight import approvals, audit, explorer, feed, monitor, proposals, staff, votes
+from consilium.appkit.routes import Job, Role, Route, Routes
+from consilium.gateway.oversight import (
+    access_indexer,
+    approvals,
+    audit,
+    explorer,
+    feed,
+    monitor,
+    proposals,
+    staff,
+    votes,
+)
 from consilium.gateway.oversight.flags import Thresholds
 from consilium.ledger.errors import Refused
 
@@ -115,6 +125,7 @@ AUDIT: Final = Routes(
     },
     roles={"auditor": Role("Auditor", ("read", "review"))},
     settings=Thresholds,
+    jobs=(Job("accesses", access_indexer.INTERVAL_S, audit.index_accesses),),
     statuses={"emergency.unknown": 404, "emergency.not_independent": 403, "emergency.reviewed_already": 409},
     routes=(
         Route(

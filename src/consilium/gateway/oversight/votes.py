@@ -86,7 +86,8 @@ async def list_votes(context: Context, _: Request) -> dict[str, Any]:
     period = range((today - HISTORY_DAYS) * DAY_MS, (today + 2) * DAY_MS)
     event_scan = await scan(session.rpc, status, [ballot.PROPOSED.name], period, timeout_s=HISTORY_TIMEOUT_S)
     proposal_ids = [
-        codec.decode(event.data, ballot.VoteCounted, EVENT_BYTES_MAX).proposal for event in event_scan.events
+        codec.decode(event_at.event.data, ballot.VoteCounted, EVENT_BYTES_MAX).proposal
+        for event_at in event_scan.events
     ]
     return {
         "ballots": await ballots(session, status, proposal_ids[-PROPOSALS_MAX:]),

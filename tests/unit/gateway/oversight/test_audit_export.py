@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from consilium.client.documents.package_files import Folder
+from consilium.client.rpc import Cursor, EventAt
 from consilium.gateway.oversight import accesses, audit_export
 from consilium.ledger.errors import Refused
 from consilium.testkit.contracts import DORA, PETRA, SOUTH, ContractHarness
@@ -24,7 +25,8 @@ def export(request, tmp_path, monkeypatch):
     world.ok(SOUTH, summarising.setting_key(world))
     world.ok(PETRA, summarising.placing(world))
     world.ok(SOUTH, summarising.reporting(world))
-    (row,) = accesses.from_events(world.events)
+    (part,), _ = accesses.from_events(EventAt(Cursor(1, 0), event) for event in world.events)
+    row = part.access
     assert (row.source, row.reader, row.patient) == ("summary", DORA.id.hex(), PETRA.id.hex())
     identity, key = getattr(request, "param", (SOUTH.id, SOUTH.key))
     signer = SimpleNamespace(identity=identity, signing=key)

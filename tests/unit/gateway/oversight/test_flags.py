@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 
 from consilium.contracts.access.treatment import Relationship
-from consilium.gateway.oversight.accesses import Access
+from consilium.gateway.oversight import access_search, access_tables
+from consilium.gateway.oversight.access_search import Matches
+from consilium.gateway.oversight.accesses import Access, Part
 from consilium.gateway.oversight.event_scan import DAY_MS
-from consilium.gateway.oversight.flags import Flag, Thresholds, find_flags
+from consilium.gateway.oversight.flags import Thresholds, is_treating, needs_relationship
 
 TODAY_MS = 20_000 * DAY_MS
 READER, OTHER, HOSPITAL = (bytes([one]) * 16 for one in (1, 2, 3))
@@ -19,8 +21,28 @@ def access(patient: int = 0, days_ago: int = 0, **changes: Any) -> Access:
     return Access(**fields | {"purpose": "TREAT", "allowed": True, "bases": ["policy"]} | changes)
 
 
-def flags_of(accesses: list[Access], *relationships: Relationship) -> list[Flag]:
-    return find_flags(accesses, relationships, TODAY_MS, Thresholds())
+@pytest.fixture
+def search(database):
+    """Return a function that stores accesses, as the hospital judges them, and searches today. It keeps nothing."""
+
+    def store_and_search(accesses: list[Access], *relationships: Relationship) -> Matches:
+        parts = [Part(str(number), read, height=1) for number, read in enumerate(accesses)]
+        for part in parts:
+            is_judged = needs_relationship(part.access, HOSPITAL.hex())
+            part.is_unrelated = is_judged and not is_treating(part.access, relationships)
+        database.prepare(access_tables.SCHEMA)
+        with database.write() as transaction:
+            access_tables.add(transaction, parts)
+            matches = access_search.search(database, range(TODAY_MS, TODAY_MS + DAY_MS), Thresholds(), 100)
+            access_tables.discard_blocks(transaction, 1)
+        return matches
+
+    return store_and_search
+
+
+@pytest.fixture
+def flags_of(search):
+    return lambda accesses: search(accesses).flags
 
 
 def charts(count: int, days_ago: int = 0) -> list[Access]:
@@ -37,7 +59,9 @@ def charts(count: int, days_ago: int = 0) -> list[Access]:
         (13, {31: 50}, [(13, None, 0)]),
     ],
 )
-def test_the_volume_rule_compares_distinct_charts_with_the_readers_median(today, earlier, expected) -> None:
+def test_the_volume_rule_compares_distinct_charts_with_the_readers_median(
+    flags_of, today, earlier, expected
+) -> None:
     history = [one for days_ago, count in earlier.items() for one in charts(count, days_ago)]
     found = flags_of([*history, *charts(today), *charts(today)])
     assert [(one.count, one.usual, one.baseline_days) for one in found] == expected
@@ -58,24 +82,25 @@ def test_the_volume_rule_compares_distinct_charts_with_the_readers_median(today,
     ],
 )
 def test_an_access_is_flagged_unless_a_relationship_covers_the_reader_at_that_time(
-    changes, is_flagged
+    search, changes, is_flagged
 ) -> None:
     fields = {"patient": bytes(16), "institution": HOSPITAL, "practitioners": None, "begun_ms": TODAY_MS}
     fields |= {"not_after": TODAY_MS + DAY_MS, "ended_ms": None, "witness": None}
     read = access(bases=["consent"])
-    found = flags_of([read, access(1)], Relationship(**fields | changes))
+    matches = search([read, access(1)], Relationship(**fields | changes))
+    found, (read,) = matches.flags, [row for row in matches.accesses if row.patient == read.patient]
     assert [(one.rule, one.count, one.charts) for one in found] == [("relationship", 1, 2)] * is_flagged
     assert read.flags == ["relationship"] * is_flagged
 
 
-def test_emergencies_guests_and_name_lookups_are_not_flagged() -> None:
+def test_emergencies_guests_and_name_lookups_are_not_flagged(flags_of) -> None:
     lookups = [access(one, source="local", bases=["own-records"], records=1) for one in range(20)]
     assert (
         flags_of([access(bases=["break-glass"]), access(bases=["consent"], institution=""), *lookups]) == []
     )
 
 
-def test_the_denials_rule_counts_each_day_separately() -> None:
+def test_the_denials_rule_counts_each_day_separately(flags_of) -> None:
     def denials(*days_ago: int) -> list[Access]:
         return [access(0, one, allowed=False, bases=["no-basis"]) for one in days_ago]
 
@@ -87,6 +112,12 @@ def test_the_denials_rule_counts_each_day_separately() -> None:
     ("changes", "rules"),
     [({}, []), ({"purpose": "HRESCH"}, ["relationship", "volume"]), ({"allowed": False}, ["denials"])],
 )
-def test_the_institutions_checks_for_reminders_raise_no_flag(changes, rules) -> None:
+def test_the_institutions_checks_for_reminders_raise_no_flag(flags_of, changes, rules) -> None:
     checks = [access(patient, reader=HOSPITAL.hex(), bases=["consent"], **changes) for patient in range(20)]
     assert [flag.rule for flag in flags_of(checks)] == rules
+
+
+def test_another_institutions_reads_are_flagged_by_every_rule_except_the_relationship_rule(flags_of) -> None:
+    reads = [access(patient, institution=OTHER.hex(), bases=["consent"]) for patient in range(10)]
+    denials = [access(institution=OTHER.hex(), allowed=False, bases=["no-basis"])] * 3
+    assert [flag.rule for flag in flags_of([*reads, *denials])] == ["volume", "denials"]

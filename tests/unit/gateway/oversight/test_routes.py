@@ -25,10 +25,11 @@ from consilium.contracts.network.ballot import ChangeSettings
 from consilium.formats import dates
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.oversight import (
+    access_indexer,
+    access_tables,
     audit,
     audit_export,
     decoding,
-    event_scan,
     explorer,
     feed,
     proposals,
@@ -194,6 +195,28 @@ async def test_an_export_proves_a_denial_whose_block_was_pruned(database, tmp_pa
             await audit.export_accesses(context, Request("POST", value=unknown))
 
 
+async def test_an_opening_is_one_row_whose_export_proves_each_decision_also_after_an_erasure(
+    database, tmp_path
+):
+    async with network() as care:
+        context, patient = context_of(care, database), care.petra.identity
+        context.account = mock.AsyncMock(return_value=patient)
+        general, _, _ = await records.general_compartment(care.patient, patient)
+        for _ in range(3):
+            await access.request(care.patient, "PATRQT", compartments=[general])
+        for is_erased in (False, True):
+            search = Request("GET", parameters=audit.Filter(patient=patient.hex()))
+            found = await audit.search_accesses(context, search)
+            (row,) = found["accesses"]
+            assert (row.allowed, "erased" in found["gaps"]) == (True, is_erased)
+            selection = audit.Selection(found["first_day"], found["last_day"], [row.id])
+            response = await audit.export_accesses(context, Request("POST", value=selection))
+            zipfile.ZipFile(io.BytesIO(response.body)).extractall(tmp_path)
+            manifest = audit_export.verify(Folder(tmp_path), care.harness.genesis)
+            assert (manifest.entries, manifest.period_entries) == (3, 3)
+            database.erase(patient, [access_tables.SCHEMA])
+
+
 async def test_a_search_and_its_export_count_days_in_the_auditors_zone(database):
     async with network() as care:
         context = context_of(care, database)
@@ -230,9 +253,13 @@ async def test_a_search_reports_each_limit_that_it_reaches(database):
         with mock.patch.object(audit, "ROWS_MAX", 1):
             found = await audit.search_accesses(context, everything)
         assert (len(found["accesses"]), found["total"], "ledger" in found["gaps"]) == (1, 2, False)
-        with mock.patch.multiple(event_scan, EVENTS_MAX=1, PAGE_EVENTS=1):
+        await denied_request(care)
+        await denied_request(care)
+        with mock.patch.multiple(access_indexer, BATCH_EVENTS=1, REQUEST_BATCHES_MAX=1):
             found = await audit.search_accesses(context, everything)
-        assert (found["total"], "ledger" in found["gaps"]) == (1, True)
+        assert (found["total"], "ledger" in found["gaps"], "filling" in found["gaps"]) == (3, True, True)
+        found = await audit.search_accesses(context, everything)
+        assert (found["total"], "ledger" in found["gaps"], "filling" in found["gaps"]) == (4, False, False)
         for first, last in ((date.min, date.max), (date.max, date.min)):
             with pytest.raises(Refused, match="1 to 366 days"):
                 await audit.search_accesses(context, Request("GET", parameters=audit.Filter(first, last)))
