@@ -35,6 +35,7 @@ from consilium.client.crypto.release import (
 )
 from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
 from consilium.client.operations.charts.access import release_digest
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Released
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
@@ -332,6 +333,7 @@ class Custodian:
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         """Release one page of an access decision's records, from position `start`.
 
@@ -344,7 +346,7 @@ class Custodian:
         `access.still_stands`.
         """
         decision, state, now_ms = self._validate_request(transaction, operation, signature)
-        page = Page(envelope_bytes_max=envelope_bytes_max, proofs=proofs)
+        page = Page(envelope_bytes_max=envelope_bytes_max, proofs=proofs, only=only or ReleaseFilter())
         self._fill_page(page, decision, state, now_ms, start)
         page.refuse_empty(start)
         return self._journal_and_encrypt(page, transaction, operation, decision, now_ms)
@@ -537,6 +539,8 @@ class Custodian:
             return True
         if not self._is_custodian_of(record, page.custody_by_epoch):
             return True
+        if record.author == page.only.without_author:
+            return True
         if is_erased and verdict.records is None:
             return True  # A compartment-wide verdict silently omits erased records.
         if is_erased:
@@ -556,6 +560,8 @@ class Custodian:
         if not page.has_room(len(envelope)):
             return False
         head = parse_anchored(envelope, context, record.anchor).head
+        if page.only.types and not self._has_type(record, head, context, page.only.types):
+            return True
         if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
             return True
         epoch_id = record.compartment, record.epoch
@@ -584,6 +590,15 @@ class Custodian:
         if size is None or first_chunk is None:
             raise Refused("vault.unknown", f"the envelope {record.envelope.hex()}")
         return split_head((first_chunk,)).head, size
+
+    def _has_type(
+        self, record: records.Record, head: EnvelopeHead, context: Context, types: frozenset[str]
+    ) -> bool:
+        """Return whether a record's header names one of these resource types, or names none."""
+        header = open_header_as_custodian(
+            head, context, self._wallet.encryption, self._handed_key(record.envelope)
+        )
+        return not header.fields.resource_type or header.fields.resource_type in types
 
     def _permits(
         self,

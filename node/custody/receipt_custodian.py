@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Released
 from consilium.client.session import Session
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, median_range, needed_height
@@ -171,6 +172,7 @@ class ReceiptCustodian:
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         """Release records like `Custodian.release`.
 
@@ -191,7 +193,7 @@ class ReceiptCustodian:
 
             custodian = self._build(_ProvenState(header, fetch, agreed_ms))
             return await in_vault_thread(
-                custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
+                custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs, only
             )
 
     async def _confirmed_header(self) -> tuple[Header, int | None]:

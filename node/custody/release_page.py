@@ -14,6 +14,7 @@ from typing import Final
 
 from consilium.client.crypto.release import RecordPartial
 from consilium.client.crypto.sharing import ShareParcel
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Withheld
 from consilium.contracts.access.access import Decision
 from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
@@ -52,6 +53,7 @@ class Page:
     """The size limit of an envelope in the page. A larger envelope is only listed, and the reader streams it."""
     proofs: bool = True
     """Whether the partial decryptions carry proofs."""
+    only: ReleaseFilter = field(default_factory=ReleaseFilter)
     shares: dict[tuple[bytes, int], ShareParcel] = field(default_factory=dict)
     """The key share of each (compartment, epoch), which is looked up once for a page."""
     examined_count: int = 0

@@ -18,6 +18,7 @@ from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.patient_requests import SignedRequest
 from consilium.client.rpc.readings import OwnPageValue, ReadsPage
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
@@ -334,12 +335,13 @@ class NodeApi(Protocol):
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         """Release the records that a committed decision allows, from position `start`.
 
         `signature` covers the decision and is made with the key that requested access. Envelopes larger than
         `envelope_bytes_max` are only listed, for streaming. Without `proofs`, the partial decryptions have blank
-        proofs. Raises Refused if nothing can be released.
+        proofs. `only` narrows the release to some types or authors. Raises Refused if nothing can be released.
         """
         ...
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.rpc import values as values
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import EventAt, Submission, committed_value
 from consilium.client.rpc.values import (
     Cursor,
@@ -234,6 +235,7 @@ async def release(context: Context, params: ReleaseParams) -> Any:
         params.start,
         params.envelope_bytes_max,
         params.proofs,
+        ReleaseFilter(frozenset(params.types), params.without_author and bytes(params.without_author)),
     )
     withheld_values = [
         values.WithheldValue(

@@ -12,6 +12,7 @@ import msgspec
 from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX
 from consilium.client.crypto.obligations import SEALED_BYTES_MAX
 from consilium.client.rpc.client import PARCELS_PER_CALL_MAX
+from consilium.client.rpc.release_filter import TYPE_CHARACTERS_MAX, TYPES_MAX
 from consilium.client.rpc.values import (
     CursorText,
     Hex16,
@@ -163,6 +164,10 @@ class ReleaseParams(_Params, frozen=True):
     start: Annotated[int, msgspec.Meta(ge=0, lt=VERDICTS_MAX * RELEASED_RECORDS_MAX)] = 0
     envelope_bytes_max: Annotated[int, msgspec.Meta(ge=0, le=ENVELOPE_BYTES_MAX)] = ENVELOPE_BYTES_MAX
     proofs: bool = True
+    types: Annotated[
+        list[Annotated[str, msgspec.Meta(max_length=TYPE_CHARACTERS_MAX)]], msgspec.Meta(max_length=TYPES_MAX)
+    ] = msgspec.field(default_factory=list)
+    without_author: Hex16 | None = None
 
 
 class PieceParams(_Params, frozen=True):

@@ -19,6 +19,7 @@ from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.patient_requests import SignedRequest
 from consilium.client.rpc.readings import OwnPageValue, ReadsPage
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
@@ -401,11 +402,12 @@ class Service:
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         """See `NodeApi.release`."""
         try:
             release = await self._release(
-                transaction, operation, signature, start, envelope_bytes_max, proofs
+                transaction, operation, signature, start, envelope_bytes_max, proofs, only
             )
         except Refused as refusal:
             self._custody.released(refusal.code)
@@ -461,10 +463,18 @@ class Service:
         start: int,
         envelope_bytes_max: int,
         proofs: bool,
+        only: ReleaseFilter | None,
     ) -> Released:
         custodian = await self._synced_custodian(transaction_id, operation_index)
         return await self._vault_calls.run(
-            custodian.release, transaction_id, operation_index, signature, start, envelope_bytes_max, proofs
+            custodian.release,
+            transaction_id,
+            operation_index,
+            signature,
+            start,
+            envelope_bytes_max,
+            proofs,
+            only,
         )
 
     async def _synced_custodian(self, transaction_id: bytes, operation_index: int) -> Custodian:

@@ -110,10 +110,12 @@ export class Staffroom {
    * Opens a chart and returns its status. An automatic update requests only what the clinician may read.
    * @param {string} patient @param {string} purpose @param {boolean} automated
    * @param {string} [reason] Why the clinician opens the chart without a treatment relationship.
+   * @param {{summary?: boolean, early?: boolean}} [options] With `summary`, a long chart opens only the summary's types. With
+   *   `early`, the response does not wait until all records of other institutions have arrived.
    */
-  openChart(patient, purpose, automated, reason = "") {
-    const headers = { "Purpose-Of-Use": purpose, ...(reason ? { "Access-Reason": encodeURIComponent(reason) } : {}) };
-    return this.#fhir.post(`${this.#at}/charts/${patient}`, { automated }, headers);
+  openChart(patient, purpose, automated, reason = "", { summary = false, early = false } = {}) {
+    const headers = { "Purpose-Of-Use": purpose, ...(early ? { Prefer: "wait=0" } : {}), ...(reason ? { "Access-Reason": encodeURIComponent(reason) } : {}) };
+    return this.#fhir.post(`${this.#at}/charts/${patient}`, { automated, ...(summary ? { summary } : {}) }, headers);
   }
 
   /** Have an application do something in the institution's name (client/desks.py). @param {string} application @param {string} act @param {any} asked */

@@ -7,6 +7,8 @@ and list the function in `MEASUREMENTS` and the row in `TARGETS`.
 from __future__ import annotations
 
 import argparse
+import asyncio
+import json
 import statistics
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -15,13 +17,22 @@ from typing import Any, Final, NamedTuple
 import aiohttp
 
 from consilium import sdk
+from consilium.cli.context.nodes import target
 from consilium.client.events import events_of
 from consilium.client.operations.network.history import in_parts
+from consilium.client.operations.records import records as recording
+from consilium.client.rpc.streaming import download
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.pseudonyms import institutions_of
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import node_config
 from consilium.contracts.people.identity import KEY_REVOKED
+from consilium.database import open_database
+from consilium.node.backup.create import set_up
+from consilium.node.backup.service import CREATE_PATH
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.tooling.benchmark import gateways, probe
+from scripts.tooling.benchmark.access import HEADER
 from scripts.tooling.benchmark.fhir_growth import CONDITIONS, load_chart
 from scripts.tooling.benchmark.fhir_load import Client
 from scripts.tooling.benchmark.report import option_values
@@ -29,8 +40,9 @@ from scripts.tooling.benchmark.rounds import Progress
 
 FACTOR: Final = 10
 NAME_SEARCHES: Final = 40
+BACKUPS: Final = 20
 LEDGER_QUERIES: Final = 400
-TARGETS: Final = {"name": 2.0, "first_summary": 2.5, "rare_event": 2.0, "institutions": 1.5}
+TARGETS: Final = {"name": 2.0, "first_summary": 2.5, "rare_event": 2.0, "institutions": 1.5, "backup": 1.5}
 """The highest acceptable ratio of each row."""
 
 
@@ -46,7 +58,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--only", nargs="+", choices=list(MEASUREMENTS), help="the measurements to run (default: all)")
     add("--records", type=int, default=500, help="records in a small chart (default 500)")
-    add("--charts", type=int, default=3, help="charts of each size (default 3)")
+    add("--charts", type=int, default=2, help="charts of each size (default 2)")
     add("--patients", type=int, default=100, help="patients in the small network (default 100)")
 
 
@@ -119,7 +131,47 @@ async def _ledger(options: argparse.Namespace) -> dict[str, Cost]:
     return {"rare_event": Cost(small[0], large[0]), "institutions": Cost(small[1], large[1])}
 
 
+async def _backup(options: argparse.Namespace) -> dict[str, Cost]:
+    """Measure a running node's backup after no change. Each patient has a record, a key share and a backup key."""
+    async with LocalCluster(1) as cluster:
+        session, pid, folder = cluster.session(0), cluster.pid(0), cluster.nodes[0].path
+        if pid is None:
+            raise RuntimeError("the node did not start")
+
+        def choose_target() -> None:
+            config = node_config(folder)
+            with open_database(config, open_wallet(config)) as database:
+                set_up(config, database, str(cluster.folder / "backups"), cluster.folder / "recovery.key")
+
+        await asyncio.to_thread(choose_target)
+        node = target(str(folder))
+
+        async def cpu_ms() -> float:
+            before_s = probe.tree_cpu_s(pid)
+            pieces = [piece async for piece in download(node.url, CREATE_PATH, node.token, method="POST")]
+            if "result" not in (outcome := json.loads(b"".join(pieces).splitlines()[-1])):
+                raise RuntimeError(f"the backup failed: {outcome}")
+            return (probe.tree_cpu_s(pid) - before_s) * 1e3
+
+        async def add_patient(wallet: Wallet) -> None:
+            await sdk.records.enrol(session, "patient", wallet)
+            await recording.open_compartments(
+                cluster.session(0, wallet), wallet, session.identity, lambda _: None
+            )
+            await recording.import_records(session, wallet.identity, [recording.Payload(b"{}", HEADER)])
+
+        async def measure(new_patient_count: int) -> float:
+            await in_parts((Wallet.create("Ada", "patient") for _ in range(new_patient_count)), add_patient)
+            for _ in range(3):  # These backups save the new patients, and the rows that a backup itself adds.
+                await cpu_ms()
+            return statistics.mean([await cpu_ms() for _ in range(BACKUPS)])
+
+        small_ms = await measure(options.patients)
+        return {"backup": Cost(small_ms, await measure(options.patients * (FACTOR - 1)))}
+
+
 MEASUREMENTS: Final[Mapping[str, Callable[[argparse.Namespace], Awaitable[dict[str, Cost]]]]] = {
     "charts": _charts,
     "ledger": _ledger,
+    "backup": _backup,
 }

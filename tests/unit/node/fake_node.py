@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import (
     AccountingRow,
     Committed,
@@ -230,6 +231,7 @@ class FakeNode:
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         if signature == bytes(64):
             raise Refused("access.not_allowed", "the decision denies")

@@ -29,6 +29,7 @@ class ChartStatus extends SourceElement {
 
   #progress() {
     const { loading, progress: { count, total } } = this.source;
+    if (this.source.isArriving) return html`<p class="busy">${t("source.arriving")}</p>`;
     if (!loading) return nothing;
     return total ? html`<p class="busy">${t("source.loading", { count: total })}${progressBar(count / total, t("shell.loading"))}</p>`
       : html`<p class="busy">${t("shell.loading")}</p>`;

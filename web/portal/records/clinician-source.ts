@@ -22,6 +22,10 @@ interface OpenedChart {
   write_basis: boolean;
   incomplete: boolean;
   lost?: boolean;
+  /** Whether other institutions' records are still arriving. */
+  loading?: boolean;
+  /** Whether only the summary's types were opened. */
+  deferred?: boolean;
   /** Whether the chart is closed except for entries that wait for the ledger. Polls then report no mark. */
   closed?: boolean;
   linked?: string[];
@@ -92,7 +96,7 @@ export class ClinicianSource extends ChartSource {
     this.shift = shift;
     this.#hasOpened = !isRequested;
     this.#room = new Staffroom(shift.fhir);
-    this.#headers = { "Purpose-Of-Use": purpose };
+    this.#headers = { "Purpose-Of-Use": purpose, Prefer: "wait=0" };
   }
 
   protected override hasLoaded(kind: Category): boolean {
@@ -107,24 +111,36 @@ export class ClinicianSource extends ChartSource {
 
   protected async load(signal: AbortSignal): Promise<void> {
     try {
-      const status: OpenedChart = await this.#room.openChart(this.patient, this.purpose, this.#hasOpened, this.#reason);
-      this.#reason = "";
-      signal.throwIfAborted();
-      this.#hasOpened = true;
-      this.linkedAccounts = status.linked ?? [];
-      this.rolePurpose = status.role_purpose ?? "";
-      this.#applyStatus(status);
+      let status = await this.#open(this.loading, signal);
+      if (status.deferred) {
+        await this.#fetchRecords(status, signal);
+        status = await this.#open(false, signal);
+      }
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
       this.#mark = status.mark;
       this.large = status.large.filter(({ record }) => !this.records.some((one) => one.recordId === record)).map((one) => ({
         recordId: one.record, source: one.author, recordedMs: one.recorded_ms, confirmed: one.confirmed, isPatientSupplied: one.author === this.patient,
         categories: status.sensitive.includes(one.record) ? ["restricted"] : [] }));
-      this.failure = status.incomplete ? new Refused(status.lost ? "gateway.records_missing" : "gateway.unreachable") : null;
+      this.isArriving = status.loading ?? false;
+      this.failure = status.incomplete && !status.loading ? new Refused(status.lost ? "gateway.records_missing" : "gateway.unreachable") : null;
     } catch (error) {
+      this.isArriving = false;
       if (!isAway(error)) this.#reason = "";
       if (!isAway(error)) this.#keepOnly(() => false); // The login or the permission is gone.
       throw error;
     }
+  }
+
+  async #open(summary: boolean, signal: AbortSignal): Promise<OpenedChart> {
+    const status: OpenedChart = await this.#room.openChart(this.patient, this.purpose, this.#hasOpened, this.#reason, { summary, early: true });
+    this.#reason = "";
+    signal.throwIfAborted();
+    this.#hasOpened = true;
+    this.linkedAccounts = status.linked ?? [];
+    this.rolePurpose = status.role_purpose ?? "";
+    this.isArriving ||= status.loading ?? false;
+    this.#applyStatus(status);
+    return status;
   }
 
   #applyStatus({ scope, mark, closed, releasable, write_basis: hasWriteBasis }: OpenedChart): void {
@@ -165,6 +181,7 @@ export class ClinicianSource extends ChartSource {
       this.#hasFirstTypes = !nextPage(first) && !status.incomplete;
       showProgress(null);
     }
+    if (status.deferred) return;
     for (let path = status.mark && `${everything}?_sort=-_lastUpdated&_count=${PAGE_RECORDS}`; path;) {
       const page = await fetchPage(path);
       path = nextPage(page);
@@ -205,7 +222,7 @@ export class ClinicianSource extends ChartSource {
   protected override stopped(): void {
     sources.get(this.shift)?.delete(`${this.patient}/${this.purpose}`);
     [this.records, this.large, this.scope, this.ended, this.failure, this.loading] = [[], [], null, null, null, true];
-    [this.#mark, this.#hasFirstTypes, this.#hasOpened] = [null, false, false];
+    [this.#mark, this.#hasFirstTypes, this.#hasOpened, this.isArriving] = [null, false, false, false];
   }
 
   /** Returns whether this institution wrote a document that is restricted only because nobody has released it. */

@@ -79,6 +79,8 @@ export abstract class ChartSource {
   ended: "all" | "sensitive" | null = null;
   /** Why records are missing that the reader may see, or null. */
   failure: unknown = null;
+  /** Whether other institutions' records are still arriving. No list is complete until they have. */
+  isArriving = false;
 
   readonly #listeners = new Set<() => void>();
   #running: AbortController | null = null;
@@ -113,7 +115,7 @@ export abstract class ChartSource {
   availability(kind: Category): Availability {
     if (this.access === "ended") return "ended";
     if (this.failure || (kind === "documents" && this.large.length > 0)) return "failed";
-    if (!this.scope || !this.hasLoaded(kind)) return "loading";
+    if (!this.scope || this.isArriving || !this.hasLoaded(kind)) return "loading";
     if (this.scope.general !== "all") return "withheld";
     return this.scope.sensitive === "all" ? "complete" : "partial";
   }

@@ -14,6 +14,7 @@ from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX, envelope_digest
 from consilium.client.crypto.release import Partial, open_release
 from consilium.client.rpc import Released, RpcClient
 from consilium.client.rpc.proxy import PIECE_BYTES_MAX, ProxyClient, open_record
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Withheld
 from consilium.ledger.errors import Refused
 
@@ -51,15 +52,18 @@ async def fetch_release(
     envelope_bytes_max: int | None = None,
     *,
     proofs: bool = True,
+    only: ReleaseFilter | None = None,
 ) -> Answer | Refused:
     """Return everything that one custodian releases, or the error. A repeating or endless response is an error.
 
     `signature` is the reader's signature over `access.release_digest`. Without `proofs`, the custodian may omit the
-    proofs of its partial decryptions.
+    proofs of its partial decryptions. A custodian of an earlier release ignores `only`.
     """
     options: dict[str, Any] = {} if envelope_bytes_max is None else {"envelope_bytes_max": envelope_bytes_max}
     if not proofs:
         options["proofs"] = False
+    if only is not None:
+        options["only"] = only
     try:
         async with asyncio.timeout(FETCH_TIMEOUT_S):
             response = await _fetch_pages(transaction_id, signature, ephemeral_key, custodian, options)

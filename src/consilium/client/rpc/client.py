@@ -30,6 +30,7 @@ from consilium.client.rpc.failover import (
     Unanswered,
 )
 from consilium.client.rpc.own_writes import BEHIND, OwnWrites
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import (
     AccountingRow,
     Committed,
@@ -479,11 +480,13 @@ class RpcClient:
         start: int = 0,
         envelope_bytes_max: int | None = None,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         """Fetch one page, from position `start`, of what a custodian releases under a committed access decision.
 
         `signature` is the reader's signature over the decision. Envelopes above `envelope_bytes_max` are only
         listed; read them with `files.fetch`. Without `proofs`, the partial decryptions have blank proofs.
+        `only` narrows the release to some types or authors.
         """
         params: dict[str, Any] = {
             "transaction": transaction.hex(),
@@ -495,6 +498,9 @@ class RpcClient:
             params["envelope_bytes_max"] = envelope_bytes_max
         if not proofs:  # They reject this parameter too.
             params["proofs"] = False
+        if only is not None:  # Nodes before 0.5.0 reject these parameters.
+            params["types"] = sorted(only.types)
+            params["without_author"] = None if only.without_author is None else only.without_author.hex()
         response = await self._call("custodian.release", params, values.ReleaseValue)
         return released_of(response)
 

@@ -10,6 +10,7 @@ from typing import Any, Final, NoReturn, TypeVar
 from consilium.client.rpc import streaming
 from consilium.client.rpc.client import CALL_TIMEOUT_S, RpcClient
 from consilium.client.rpc.institutions import ask_institution
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Committed, Released
 from consilium.client.rpc.streaming import ReleasedRecord
 from consilium.client.rpc.values import PieceValue
@@ -66,13 +67,14 @@ class ProxyClient(RpcClient):
         start: int = 0,
         envelope_bytes_max: int | None = None,
         proofs: bool = True,
+        only: ReleaseFilter | None = None,
     ) -> Released:
         """Fetch a page like `RpcClient.release`.
 
         Envelopes above PIECE_BYTES_MAX are only listed; read them with `open_record`.
         """
         limit = PIECE_BYTES_MAX if envelope_bytes_max is None else min(envelope_bytes_max, PIECE_BYTES_MAX)
-        return await super().release(transaction, operation, signature, start, limit, proofs)
+        return await super().release(transaction, operation, signature, start, limit, proofs, only)
 
     async def _call(
         self,

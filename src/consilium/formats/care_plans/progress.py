@@ -109,6 +109,22 @@ def schedule_problem(plan: Resource) -> str:
     return ""
 
 
+def evidence_types(plan: Resource) -> set[str]:
+    """Return the resource types that can complete a plan's activities or measure its goals."""
+    results = ("DiagnosticReport", "Observation")
+    has_goals = any(part.get("resourceType") == "Goal" for part in values.parts(plan.get("contained")))
+    types = set(results if has_goals else ())
+    for activity in values.parts(plan.get("activity")):
+        if not _due_dates(activity, None):
+            continue
+        kind = _first(activity.get("detail")).get("kind")
+        if kind == "MedicationRequest":
+            types.update(_MEDICATION_EVENTS, ("Medication", "Immunization"))
+        else:
+            types.update(("Encounter",) if kind == "Appointment" else (*results, "Procedure", "Immunization"))
+    return types
+
+
 def has_run_out(plan: Resource, today: date) -> bool:
     """Return whether a plan's last date has passed, so that its team must renew or close it."""
     _, end = _period(plan)

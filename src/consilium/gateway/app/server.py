@@ -213,7 +213,9 @@ async def serve(
         memory_bytes_max=settings.memory_bytes,
         clock_ms=clock_ms,
         foreign=foreign_charts,
-        fingerprints_of=lambda patient: hospital.database.query(journal.recorded, patient),
+        fingerprints_of=lambda patient, bundle_ids: hospital.database.query(
+            journal.recorded_by_bundle, patient, bundle_ids
+        ),
         require_reason=None if reasons is None else reasons.require,
     )
     database, accountings = hospital.database, AccountingCache()

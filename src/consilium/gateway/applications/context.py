@@ -257,9 +257,13 @@ class RouteContext(ApplicationContext):
             require_scope(requester, "r", resource_type)
         if not await self.visible([patient]):
             raise Refused("gateway.denied")
-        chart = await self.services.senders.writes.open(
-            replace(requester, permitted_only=permitted_only), patient
+        reader = replace(
+            requester,
+            permitted_only=permitted_only,
+            searched_types=frozenset() if "Provenance" in types else frozenset(types),
+            accepts_excerpt=types == ("Patient",),
         )
+        chart = await self.services.senders.writes.open(reader, patient)
         if chart.is_incomplete:
             raise chart.incompleteness_error()
         entries = await self._released(requester, chart.of_types(types))

@@ -86,7 +86,17 @@ class PlanCharts:
 
     async def open(self, requester: FhirRequester, patient: bytes) -> PatientPlans:
         """Evaluate the plans in a patient's accounts. Raises the errors of `ChartSource.read`."""
-        chart = await self._source.read(requester, patient)
+        return await self._plans_in(patient, await self._source.read(requester, patient))
+
+    async def open_row(self, requester: FhirRequester, patient: bytes) -> PatientPlans:
+        """Evaluate the plans like `open`, but read only the plans and the types of records that they ask for."""
+        chart = await self._source.read(requester.for_excerpt("CarePlan"), patient)
+        types = {name for plan in _tracked_plans(chart) for name in progress.evidence_types(plan.resource)}
+        if chart.is_excerpt and types:
+            chart = await self._source.read(requester.for_excerpt("CarePlan", *types), patient)
+        return await self._plans_in(patient, chart)
+
+    async def _plans_in(self, patient: bytes, chart: ReadableChart) -> PatientPlans:
         limits = list(chart.gaps) or ([] if chart.has_all_sensitive else [GENERAL_ONLY])
         if await self.has_died(patient, chart):
             return PatientPlans(chart, [], limits, has_died=True)
@@ -94,15 +104,18 @@ class PlanCharts:
         return PatientPlans(chart, plans, limits, has_died=False)
 
 
-def _evaluate(chart: ReadableChart, today: date) -> list[Plan]:
-    plan_records = [
+def _tracked_plans(chart: ReadableChart) -> list[ChartRecord]:
+    return [
         record
         for record in chart.chart.of_types("CarePlan")
         if progress.is_tracked(record.resource)
         and record.resource.get("intent") != "proposal"
         and record.resource.get("status") in ("active", "on-hold")
     ]
-    if not plan_records:
+
+
+def _evaluate(chart: ReadableChart, today: date) -> list[Plan]:
+    if not (plan_records := _tracked_plans(chart)):
         return []
     evaluation = Progress(
         list(chart.entries),

@@ -120,7 +120,9 @@ class ProgressRoutes:
         try:
             if await self._charts.has_died(patient):  # This avoids a logged read.
                 return {}
-            patient_plans = await self._open(requester, patient)
+            patient_plans = await self._charts.open_row(requester, patient)
+        except TimeoutError:
+            return None
         except Refused as refusal:
             return {} if refusal.code == "gateway.denied" else None
         plans = [plan for plan in patient_plans.plans if self._is_own(patient, patient_plans, plan)]

@@ -56,6 +56,8 @@ class ReadableChart:
     has_linked_death: bool = False
     sensitive_gap: str = ""
     """The one of `gaps` that arises only because the reader's roles exclude sensitive categories."""
+    is_excerpt: bool = False
+    """Whether the chart may lack the types that the requester did not name."""
 
     @property
     def general_gaps(self) -> list[str]:
@@ -247,6 +249,7 @@ class ChartSource:
             linked_accounts,
             has_all_sensitive and not unreadable_types,
             sensitive_gap=sensitive_gap,
+            is_excerpt=bool(open_chart.only_types),
         )
 
     async def rules(self) -> Rules:
@@ -312,6 +315,7 @@ def _combined(charts: Sequence[ReadableChart], gaps: Sequence[str]) -> ReadableC
         linked=sorted({account for chart in charts for account in chart.linked}),
         has_all_sensitive=all(chart.has_all_sensitive for chart in charts),
         sensitive_gap=first_chart.sensitive_gap,
+        is_excerpt=any(chart.is_excerpt for chart in charts),
         has_linked_death=any(chart.is_deceased for chart in linked_charts),
     )
 

@@ -243,7 +243,7 @@ class DecisionSupport:
         )
 
     async def _overdue_row(self, requester: FhirRequester, patient: bytes, label: str) -> dict[str, Any]:
-        chart_or_cards = await self._charts.open(requester, patient)
+        chart_or_cards = await self._charts.open(requester.for_excerpt(*RESOURCE_TYPES), patient)
         cards = (
             await _run_check(chart_or_cards, checks.check_schedule)
             if isinstance(chart_or_cards, ReadableChart)

@@ -39,6 +39,8 @@ OPEN_RETRY: Final = Retry(attempts=3)
 _RequesterKey = tuple[bytes, str, bytes | None]
 _Key = tuple[_RequesterKey, bytes]
 """A cache key: the requester's key and the patient."""
+_Needs = tuple[frozenset[str], bool, bool]
+"""The types that a request needs, and whether it accepts an excerpt and an incomplete chart."""
 
 
 @dataclass(slots=True)
@@ -106,14 +108,15 @@ class OpenCharts:
         self._clock_ms = clock_ms
         self._charts_by_key: OrderedDict[_Key, _CachedChart] = OrderedDict()
         self._open_tasks: dict[_Key, asyncio.Task[ReadChart]] = {}
-        self._partial_opens: dict[_Key, str] = {}
-        """The searched type of each open task that may defer the other types."""
+        self._partial_opens: dict[_Key, _Needs] = {}
+        """The needs of each open task whose chart may lack some types or be incomplete."""
         self._patients_by_resource: dict[_RequesterKey, dict[str, bytes]] = {}
         """For each requester, the patient of every resource id in their charts of this network."""
         self._outdated_keys: set[_Key] = set()
         """The charts that got new records while they were being opened."""
         self._polls: PollingDetector[_Key] = PollingDetector()
-        self.listeners: list[EvictionListener] = []
+        self._reader.openings.on_progress = self.mark_outdated
+        self.listeners: list[EvictionListener] = [self._reader.openings]
         self.on_link: Callable[[VerifiedLink], None] = lambda link: None
         """Receives each link to another account that is found in a chart."""
         self.is_receiving_events = True
@@ -139,8 +142,9 @@ class OpenCharts:
         if cached_chart is not None:
             self._polls.count_request(key)
             cached_chart.is_listed |= not requester.subscription_reason
-            has_type = cached_chart.read.chart.only_type in ("", requester.searched_type)
-            if has_type and not (cached_chart.is_behind and self.is_receiving_events):
+            is_shown_early = requester.accepts_incomplete and cached_chart.read.is_loading
+            needs_update = cached_chart.has_news if is_shown_early else cached_chart.is_behind
+            if cached_chart.read.serves(requester) and not (needs_update and self.is_receiving_events):
                 return _logged(cached_chart.read).chart
         elif not requester.is_patient_app:  # The patient has allowed such an application to read unattended.
             self._polls.reject_polling(key)
@@ -175,15 +179,15 @@ class OpenCharts:
     async def _shared_read(
         self, requester: FhirRequester, patient: bytes, key: _Key, *, permitted_only: bool = False
     ) -> ReadChart:
-        while self._partial_opens.get(key, requester.searched_type) != requester.searched_type:
+        needs = (requester.searched_types, requester.accepts_excerpt, requester.accepts_incomplete)
+        while self._partial_opens.get(key, needs) != needs:
             await asyncio.wait([self._open_tasks[key]])
         task = self._open_tasks.get(key)
         if task is None:
-            cached_chart = self._get_cached(key)
-            if cached_chart is not None and cached_chart.read.chart.only_type != requester.searched_type:
-                requester = replace(requester, searched_type="")  # A second type opens the whole chart.
-            if requester.searched_type:
-                self._partial_opens[key] = requester.searched_type
+            if (cached_chart := self._get_cached(key)) is not None:
+                requester = _widened(requester, cached_chart.read)
+            if requester.searched_types or requester.accepts_incomplete:
+                self._partial_opens[key] = needs
             task = self._open_tasks[key] = asyncio.create_task(
                 self._open(requester, patient, key, permitted_only or requester.permitted_only)
             )
@@ -281,7 +285,7 @@ class OpenCharts:
                 raise
             fallback = self._get_cached(key)
             # Fall back to the cached chart, which may lack newer records, unless it has deferred the needed ones.
-            if fallback is not None and fallback.read.chart.only_type in ("", requester.searched_type):
+            if fallback is not None and fallback.read.serves(requester):
                 chart = replace(fallback.read.chart, is_incomplete=True)
                 return replace(fallback.read, chart=chart, is_behind=True)
             raise Refused("gateway.unreachable", str(refusal)) from None
@@ -305,7 +309,7 @@ class OpenCharts:
                 previous_chart,
                 is_receiving_events=self.is_receiving_events,
                 permitted_only=permitted_only,
-                only_type=requester.searched_type,
+                only_types=requester.searched_types,
             )
         if self._foreign is None:
             raise Refused("gateway.denied")
@@ -465,11 +469,23 @@ class OpenCharts:
     def is_behind(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester's cached chart is absent or may lack records."""
         cached_chart = self._charts_by_key.get((requester.cache_key, patient))
-        return cached_chart is None or cached_chart.is_behind or bool(cached_chart.read.chart.deferred)
+        return cached_chart is None or cached_chart.is_behind or bool(cached_chart.read.chart.only_types)
 
     def _evict(self, key: _Key) -> None:
         self._remove(key)
         self._polls.forget(key)
+
+
+def _widened(requester: FhirRequester, cached_chart: ReadChart) -> FhirRequester:
+    """Add the types that a cached chart has to those that a request needs. A search for a further type opens the whole
+    chart, because more searches usually follow.
+    """
+    types, cached_types = requester.searched_types, cached_chart.chart.only_types
+    stays_partial = requester.accepts_excerpt or types <= cached_types | {"Patient"}
+    return replace(
+        requester,
+        searched_types=types | cached_types if types and cached_types and stays_partial else frozenset(),
+    )
 
 
 def _logged(read_chart: ReadChart) -> ReadChart:

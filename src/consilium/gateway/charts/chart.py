@@ -61,8 +61,8 @@ class OpenChart:
     could not be retrieved, and `has_lost_records` if the reason is that its custodians lack it. `lost_resource_ids`
     has the ids under which the chart would serve such records.
 
-    A chart that was opened for a search may be complete only for `only_type` (`deferral`). `deferred` then has the type
-    of each record that it lacks, by the id under which the chart might serve the record.
+    A chart that was opened for a search may be complete only for `only_types` (`deferral`). `deferred` then has the
+    type of each own record that it lacks, by the id under which the chart might serve the record.
     """
 
     patient: bytes
@@ -73,7 +73,7 @@ class OpenChart:
     is_incomplete: bool = False
     has_lost_records: bool = False
     lost_resource_ids: frozenset[str] = frozenset()
-    only_type: str = ""
+    only_types: frozenset[str] = frozenset()
     deferred: Mapping[str, str] = field(default_factory=dict)
     _places: dict[tuple[str, str], Entry] = field(init=False, repr=False)
 

@@ -1,4 +1,4 @@
-"""Choose which of the institution's own records a search for one resource type must decrypt.
+"""Choose which of the institution's own records a search for some resource types must decrypt.
 
 For example, a search for Conditions in a chart with 5,000 Observations decrypts the Conditions, the Patient, and the
 Encounters to which those Conditions refer. The Encounters only give the references their ids. All other records are
@@ -9,7 +9,6 @@ A record's type is encrypted, so the import journal supplies it. A record that t
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
@@ -26,7 +25,7 @@ NEVER_DEFERRED: Final = frozenset({"Binary", "Patient"})
 
 
 class Deferral:
-    """The records that a search for `resource_type` can leave encrypted. All versions of a resource stay together.
+    """The records among `own_ids` that a search for `resource_types` can leave encrypted.
 
     Attributes:
         types_by_record: The type of each deferred record.
@@ -34,40 +33,45 @@ class Deferral:
 
     def __init__(
         self,
-        resource_type: str,
-        record_lines: Sequence[RecordLine],
+        resource_types: Collection[str],
         own_ids: Collection[bytes],
         fingerprints: Iterable[RecordFingerprint],
     ) -> None:
-        needed_types = NEVER_DEFERRED | {resource_type}
-        deferrable = {
+        needed_types = NEVER_DEFERRED.union(resource_types)
+        self._fingerprints = {
             fingerprint.record: fingerprint
             for fingerprint in fingerprints
             if fingerprint.record in own_ids
             and fingerprint.kind not in needed_types
             and _is_resource(fingerprint)
         }
-        self._versions = _versions_by_record(record_lines)
         self.types_by_record: Final = {
-            record_id: fingerprint.kind
-            for record_id, fingerprint in deferrable.items()
-            if all(version in deferrable for version in self._versions.get(record_id, ()))
+            record_id: fingerprint.kind for record_id, fingerprint in self._fingerprints.items()
         }
-        self._records_by_name: defaultdict[str, list[bytes]] = defaultdict(list)
-        for record_id in self.types_by_record:
-            for name in _names_of(deferrable[record_id]):
-                self._records_by_name[name].append(record_id)
+
+    def keep_versions_together(self, record_lines: Sequence[RecordLine]) -> None:
+        """Stop deferring the records of which another version is needed."""
+        needed_ids = {line.record for line in record_lines}.difference(self.types_by_record)
+        for record_id in with_versions(needed_ids, record_lines).intersection(self.types_by_record):
+            del self.types_by_record[record_id], self._fingerprints[record_id]
 
     def referenced_by(self, payloads: Iterable[bytes]) -> set[bytes]:
-        """Return all deferred records that a reference in these resources could mean, with their other versions."""
+        """Return all deferred records that a reference in these resources could mean."""
         references = {reference for payload in payloads for reference in references_in(payload)}
+        names = {name for reference in references for name in _names_meant_by(reference)}
+        named_types = {name.partition("?")[0].partition("/")[0] for name in names}
         return {
-            version
-            for reference in references
-            for name in _names_meant_by(reference)
-            for record_id in self._records_by_name.get(name, ())
-            for version in self._versions.get(record_id, (record_id,))
+            record_id
+            for record_id, fingerprint in self._fingerprints.items()
+            if fingerprint.reference in names
+            or (fingerprint.kind in named_types and not names.isdisjoint(_names_of(fingerprint)))
         }
+
+
+def with_versions(record_ids: Iterable[bytes], record_lines: Sequence[RecordLine]) -> set[bytes]:
+    """Return these records with all their other versions."""
+    versions = _versions_by_record(record_lines)
+    return {version for record_id in record_ids for version in versions.get(record_id, (record_id,))}
 
 
 def _is_resource(fingerprint: RecordFingerprint) -> bool:

@@ -42,10 +42,21 @@ class ForeignCharts:
             if (await scope_of(session, requester.purpose, account, wait=False)).permitted:
                 await readers.introduce(session, account, requester.name)
             reader = ChartReader([session.rpc], self._clock_ms)
-            foreign_requester = replace(requester, session=session, application=None)
-            return await reader.read(
-                foreign_requester, account, b"", previous_chart, is_receiving_events=True, served_as=patient
+            foreign_requester = replace(
+                requester, session=session, application=None, accepts_incomplete=False
             )
+            try:
+                chart = await reader.read(
+                    foreign_requester,
+                    account,
+                    b"",
+                    previous_chart,
+                    is_receiving_events=True,
+                    served_as=patient,
+                )
+            finally:
+                reader.openings.close_others()  # No event would end an opening that continued in the background.
+            return replace(chart, is_loading=False)
 
     async def permitted(self, requester: FhirRequester, patient: bytes) -> frozenset[bytes]:
         """Ask the patient's network which compartments the requester may read now. This must be polled, because that

@@ -20,46 +20,43 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.client.operations.charts import access as reading, charts, own_records
+from consilium.client.operations.charts import access as reading, own_records
 from consilium.client.operations.charts.access import Fetched, Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
-from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
+from consilium.contracts.access.access import RELEASE_WINDOW_MS
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.records.records import BUNDLES
 from consilium.contracts.writing.contributions import is_patient_supplied
+from consilium.gateway.charts import listing
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
-from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral
-from consilium.gateway.charts.whole_compartments import read_whole_compartments
+from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral, with_versions
+from consilium.gateway.charts.openings import (
+    OUTAGES,
+    ExternalRead,
+    Openings,
+    Read,
+    WantedRecords,
+    lost_ids_of,
+)
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_node_error
 
 PARSED_FACTOR: Final = 10
 """The estimated ratio of a resource's memory use, including its index, to its stored size."""
 CHART_BYTES_MIN: Final = 16 * 1024
-OPENING_S: Final = 20.0
-"""The timeout for opening a chart, which covers the access decision and the custodians' responses."""
-REPAIR_WAIT_S: Final = 1.0
-"""How long to wait for the repair of an older record's envelope. The wait is longer for a new record, which may still
-be replicating.
-"""
-OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed", "vault.behind")
-"""The prefixes of a custodian's transient errors, after which the next request may succeed."""
-_QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
 
-Fingerprints = Callable[[bytes], Awaitable[Sequence[RecordFingerprint]]]
-"""Returns a patient's entries in the import journal. A reader without them opens every chart whole."""
-Read = tuple[Opened, tuple[bytes, int] | None]
-"""A decrypted record and the access decision that allowed it. The decision is None for the institution's own records.
+Fingerprints = Callable[[bytes, Sequence[bytes]], Awaitable[Mapping[bytes, Sequence[RecordFingerprint]]]]
+"""Returns a patient's entries in the import journal, grouped by the given bundles. A reader without them opens every
+chart whole.
 """
 
 
@@ -81,6 +78,10 @@ class ReadChart:
     large: Sequence[RecordLine] = ()
     sensitive: frozenset[bytes] = frozenset()
     lost: frozenset[bytes] = frozenset()
+    is_loading: bool = False
+    """Whether other institutions' records are still arriving."""
+    is_excerpt: bool = False
+    """Whether other institutions' records were fetched only for the chart's `only_types`."""
     bytes: int = field(init=False)
     """The estimated memory use."""
     has_others: bool = field(init=False)
@@ -90,6 +91,12 @@ class ReadChart:
         size = CHART_BYTES_MIN + PARSED_FACTOR * sum(len(record.payload) for record, _ in self.read)
         object.__setattr__(self, "bytes", size)
         object.__setattr__(self, "has_others", any(decision is not None for _, decision in self.read))
+
+    def serves(self, requester: FhirRequester) -> bool:
+        """Return whether the chart was opened for all the types that a requester needs."""
+        types, only_types = requester.searched_types, self.chart.only_types
+        has_types = bool(types) and types <= only_types | {"Patient"}
+        return not only_types or (has_types and (requester.accepts_excerpt or not self.is_excerpt))
 
     def without_others(self) -> ReadChart | None:
         """Return the chart with only the institution's own records, or None if there are none."""
@@ -110,27 +117,57 @@ class ReadChart:
             self.chart.until_ms,
             older_versions,
             is_incomplete=True,
-            only_type=self.chart.only_type,
+            only_types=self.chart.only_types,
             deferred=self.chart.deferred,
         )
-        return replace(self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, large=())
+        return replace(
+            self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, large=(), is_loading=False
+        )
 
 
-@dataclass(slots=True)
-class _ExternalRead:
-    """The result of reading other institutions' records.
+@dataclass(frozen=True, slots=True)
+class _Task:
+    """One reading of a chart. `scope` excludes what the reader's roles hide."""
 
-    `until_ms` is the earliest expiry of the decisions, or None if nothing was allowed. `is_incomplete` is true if a
-    custodian's outage kept an allowed record from opening.
+    requester: FhirRequester
+    patient: bytes
+    institution: bytes
+    previous: ReadChart | None
+    scope: Scope
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """A chart's listed records, divided by what the reader does with them.
+
+    `shown_lines` belong in the chart. `reused_reads` and `denied_ids` come from the previous chart, and `own_ids` and
+    `external_lines` remain to be read. `is_behind` is true if a correction is left out because it is not certified.
     """
 
-    reads: list[Read] = field(default_factory=list)
-    until_ms: int | None = None
-    denied: set[bytes] = field(default_factory=set)
-    is_incomplete: bool = False
-    failed: set[bytes] = field(default_factory=set)
-    lost: set[bytes] = field(default_factory=set)
-    large: set[bytes] = field(default_factory=set)
+    lines: Sequence[RecordLine]
+    shown_lines: Sequence[RecordLine]
+    reused_reads: Sequence[Read]
+    denied_ids: frozenset[bytes]
+    own_ids: Sequence[bytes]
+    external_lines: Sequence[RecordLine]
+    is_behind: bool
+
+
+class _OwnRead(NamedTuple):
+    """The own records that were requested, opened and withheld, and the types of those that the chart defers.
+
+    `plan` also lists the records to which they refer.
+    """
+
+    plan: _Plan
+    requested_ids: Sequence[bytes]
+    opened: Sequence[Opened]
+    withheld: Sequence[reading.Withheld]
+    deferred_types: Mapping[bytes, str]
+
+    @property
+    def outages(self) -> list[Refused]:
+        return [record.refusal for record in self.withheld if record.refusal.code.startswith(OUTAGES)]
 
 
 class ChartReader:
@@ -142,7 +179,7 @@ class ChartReader:
         clock_ms: Callable[[], int],
         fingerprints_of: Fingerprints | None = None,
     ) -> None:
-        self._custodians = custodians
+        self.openings: Final = Openings(custodians, clock_ms)
         self._clock_ms = clock_ms
         self._fingerprints_of = fingerprints_of
 
@@ -156,289 +193,272 @@ class ChartReader:
         is_receiving_events: bool,
         permitted_only: bool = False,
         served_as: bytes | None = None,
-        only_type: str = "",
+        only_types: frozenset[str] = frozenset(),
     ) -> ReadChart:
         """Read a chart, reusing the records in `previous_chart`.
 
         Other institutions' records are read only if `is_receiving_events` is true.
 
         With `permitted_only`, not even general records are requested outside the reader's scope. `served_as`
-        replaces the patient's id in the chart. With `only_type`, a large chart may defer its records of other types.
+        replaces the patient's id in the chart. With `only_types`, a large chart may defer its records of other types.
 
         Raises:
             Refused: `gateway.denied` or `gateway.unreachable`.
         """
-        session = requester.session
-        record_lines, scope = await asyncio.gather(
-            records_of(session.rpc, patient),
-            scope_of(session, requester.purpose, patient, wait=is_receiving_events),
+        requester = replace(
+            requester,
+            searched_types=only_types,
+            accepts_excerpt=requester.accepts_excerpt and bool(only_types),
         )
-        uncertified_ids = await _uncertified_corrections(session, record_lines, institution, previous_chart)
-        if uncertified_ids:
-            record_lines = [
-                replace(record_line, later=None) if record_line.later in uncertified_ids else record_line
-                for record_line in record_lines
-                if record_line.record not in uncertified_ids
-            ]
-        shown_lines = [
-            record_line
-            for record_line in record_lines
-            if record_line.visible and (record_line.written is None or not record_line.written.is_hidden)
-        ]
-        shown_lines = [record_line for record_line in shown_lines if not record_line.is_placeholder]
-        reads_sensitive = requester.access.reads_sensitive_records
-        if not reads_sensitive:  # What the roles hide is neither requested nor decrypted.
+        scope = await scope_of(requester.session, requester.purpose, patient, wait=is_receiving_events)
+        if (
+            not requester.access.reads_sensitive_records
+        ):  # What the roles hide is neither requested nor decrypted.
             scope = replace(scope, permitted=scope.permitted.intersection(scope.general))
-        visible_ids = {
-            record_line.record
-            for record_line in shown_lines
-            if not (record_line.author == institution and scope.denies(record_line))
-            and (reads_sensitive or record_line.compartment in scope.general)
-        }
-        reused_reads = [
-            record_read
-            for record_read in (previous_chart.read if previous_chart is not None else ())
-            if record_read[0].record in visible_ids
-        ]
-        denied_ids = frozenset() if previous_chart is None else previous_chart.denied & visible_ids
-        new_ids = visible_ids - {record.record for record, _ in reused_reads} - denied_ids
-        own_ids = [
-            record_line.record
-            for record_line in shown_lines
-            if record_line.record in new_ids and record_line.author == institution
-        ]
-        external_lines = [
-            record_line
-            for record_line in shown_lines
-            if record_line.record in new_ids and record_line.author != institution
-        ]
+        task = _Task(requester, patient, institution, previous_chart, scope)
+        plan, deferral = await self._list(task)
         requested_scope = (
             scope if permitted_only else replace(scope, permitted=scope.permitted.union(scope.general))
         )
-        requested_lines = [
-            record_line for record_line in external_lines if requested_scope.permits(record_line)
-        ]
         # Without records of its own, only a decision can open the chart.
-        compartments = sorted(requested_scope.permitted) if not own_ids and previous_chart is None else []
-        deferral = None
-        if only_type:
-            all_own_ids = {
-                *own_ids,
-                *(record.record for record, decision in reused_reads if decision is None),
-            }
-            deferral = await self._deferral(patient, only_type, record_lines, all_own_ids)
-        (own_opened, own_ids, deferred_types), external_read = await asyncio.gather(
-            _read_needed(requester, patient, own_ids, reused_reads, deferral),
+        needs_decision = not (plan.own_ids or (deferral and deferral.types_by_record) or previous_chart)
+        own_read, outcome = await asyncio.gather(
+            _read_needed(task, plan, deferral),
             self._read_external(
-                requester, requested_lines, compartments, is_receiving_events=is_receiving_events
+                task,
+                plan,
+                requested_scope,
+                needs_decision=needs_decision,
+                is_receiving_events=is_receiving_events,
             ),
         )
-        own_withheld = own_opened.withheld if isinstance(own_opened, Fetched) else ()
-        own_lost_ids = _lost_ids(own_withheld)
-        own_outages = [record.refusal for record in own_withheld if record.refusal.code.startswith(OUTAGES)]
-        is_behind = (
-            isinstance(external_read, Refused)
-            or external_read.is_incomplete
-            or bool(uncertified_ids or own_outages)
+        external_read = _require_access(task, own_read, outcome)
+        external_read.denied.update(
+            line.record for line in plan.external_lines if not requested_scope.permits(line)
         )
-        # A record outside the reader's scope must not show that it exists, even during an outage.
-        unreached_ids = (
-            {record_line.record for record_line in external_lines if scope.permits(record_line)}
-            if isinstance(external_read, Refused)
-            else set()
-        )
-        if isinstance(external_read, Refused):
-            if not own_opened and previous_chart is None:
-                raise external_read
-            external_read = _ExternalRead()
-        elif not (own_opened or own_lost_ids) and external_read.until_ms is None and previous_chart is None:
-            raise own_outages[0] if own_outages else Refused("gateway.denied")
-        reads = [*reused_reads, *((record, None) for record in own_opened), *external_read.reads]
-
-        def assemble() -> tuple[AssembledChart, set[bytes]]:
-            current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
-            # Only a role that hides something needs the records' categories.
-            general_compartments = () if requester.access.is_unlimited else scope.general
-            chart_records = _chart_records(record_lines, current_ids, reads, general_compartments)
-            assembled = assemble_chart(session.chain_id, served_as or patient, institution, chart_records)
-            return _without(assembled, deferred_types) if deferred_types else assembled, current_ids
-
-        assembled_chart, current_ids = await asyncio.to_thread(assemble)
         until_ms = (
             self._clock_ms() + RELEASE_WINDOW_MS if previous_chart is None else previous_chart.chart.until_ms
         )
-        # A lost record that a newer version has replaced leaves no gap in the chart.
-        failed_ids = current_ids & (
-            external_read.failed
-            | (set(own_ids) - {record.record for record in own_opened})
-            | (denied_ids & previous_chart.failed if previous_chart else set())
-        )
         until_ms = min(until_ms, external_read.until_ms or until_ms)
-        large_ids = external_read.large | denied_ids.intersection(
-            record_line.record for record_line in (previous_chart.large if previous_chart else ())
-        )
-        is_incomplete = bool(failed_ids or unreached_ids or large_ids & current_ids)
-        lost_ids = failed_ids & (
-            own_lost_ids
-            | external_read.lost
-            | (denied_ids & previous_chart.lost if previous_chart else set())
-        )
-        chart = OpenChart(
-            served_as or patient,
-            assembled_chart.entries,
-            until_ms,
-            assembled_chart.older,
-            is_incomplete=is_incomplete,
-            has_lost_records=bool(lost_ids) and lost_ids == failed_ids and not is_behind,
-            lost_resource_ids=_resource_ids(
-                lost_ids,
-                record_lines,
-                {*own_ids, *external_read.lost, *(record.record for record, _ in reads)},
-            ),
-            only_type=only_type if deferred_types else "",
-            deferred={record_id.hex(): record_type for record_id, record_type in deferred_types.items()},
-        )
-        readable_ids = large_ids.union(record.record for record, _ in reads)
-        return ReadChart(
-            chart,
-            reads,
-            denied_ids
-            | external_read.denied
-            | {
-                record_line.record
-                for record_line in external_lines
-                if not requested_scope.permits(record_line)
-            },
-            is_behind,
-            scope,
-            frozenset(failed_ids),
-            [
-                record_line
-                for record_line in newest_lines(record_lines, shown_lines)
-                if record_line.record in large_ids
-            ]
-            if large_ids
-            else (),
-            frozenset(
-                record_line.record
-                for record_line in shown_lines
-                if record_line.record in readable_ids and record_line.compartment in scope.sensitive
-            ),
-            frozenset(lost_ids),
+        is_unreached = isinstance(outcome, Refused)
+        return await asyncio.to_thread(
+            _build_chart, task, own_read, external_read, served_as or patient, until_ms, is_unreached
         )
 
-    async def _deferral(
-        self, patient: bytes, only_type: str, record_lines: Sequence[RecordLine], own_ids: Collection[bytes]
-    ) -> Deferral | None:
-        """Return the records that a search can defer, or None if the chart is small or the journal is unavailable."""
-        if self._fingerprints_of is None or len(own_ids) < RECORDS_MIN:
-            return None
+    async def _list(self, task: _Task) -> tuple[_Plan, Deferral | None]:
+        """List the chart, and choose the records to defer. A long chart is listed only as far as it is needed."""
+        rpc, types = task.requester.session.rpc, task.requester.searched_types
+        bundles, by_bundle = await self._journal_entries(task) if types else ((), {})
+        fingerprints = [fingerprint for bundle in by_bundle.values() for fingerprint in bundle]
+        if fingerprints and (
+            record_ids := await listing.record_ids_of(rpc, task.patient, task.institution, bundles, by_bundle)
+        ):
+            known_ids, unknown_ids = record_ids
+            deferral = Deferral(types, known_ids, fingerprints)
+            needed_ids = unknown_ids.union(
+                known_ids.difference(deferral.types_by_record),
+                (record.record for record, _ in (task.previous.read if task.previous else ())),
+            )
+            if (lines := await listing.lines_of(rpc, task.patient, needed_ids)) is not None:
+                deferral.keep_versions_together(lines)
+                return await _plan(task, lines), deferral
+        plan = await _plan(task, await records_of(rpc, task.patient))
+        own_ids = {
+            *plan.own_ids,
+            *(record.record for record, decision in plan.reused_reads if decision is None),
+        }
+        if not fingerprints or len(own_ids) < RECORDS_MIN:
+            return plan, None
+        deferral = await asyncio.to_thread(Deferral, types, own_ids, fingerprints)
+        deferral.keep_versions_together(plan.lines)
+        return plan, deferral
+
+    async def _journal_entries(
+        self, task: _Task
+    ) -> tuple[Sequence[listing.CompleteBundle], Mapping[bytes, Sequence[RecordFingerprint]]]:
+        """Return the chart's bundles and fingerprints, or nothing if it is small or the journal is unavailable."""
+        if self._fingerprints_of is None:
+            return (), {}
+        bundles = await listing.bundles_of(task.requester.session.rpc, task.patient)
+        own_bundles = [bundle for bundle in bundles if bundle.author == task.institution]
+        if sum(bundle.record_count for bundle in own_bundles) < RECORDS_MIN:
+            return (), {}
         try:
-            fingerprints = await self._fingerprints_of(patient)
+            return bundles, await self._fingerprints_of(
+                task.patient, [bundle.bundle_id for bundle in own_bundles]
+            )
         except Refused as refusal:
             if not refusal.code.startswith("database."):
                 raise
-            return None
-        return await asyncio.to_thread(Deferral, only_type, record_lines, own_ids, fingerprints)
+            return (), {}
 
     async def _read_external(
         self,
-        requester: FhirRequester,
-        requested_lines: Sequence[RecordLine],
-        compartments: Sequence[bytes],
+        task: _Task,
+        plan: _Plan,
+        requested_scope: Scope,
         *,
+        needs_decision: bool,
         is_receiving_events: bool,
-    ) -> _ExternalRead | Refused:
-        """Read other institutions' records. If the network is unavailable, return the error instead of raising it.
-
-        If none is allowed, request the `compartments`.
-        """
-        external_read = _ExternalRead()
-        if not is_receiving_events and (requested_lines or compartments):
+    ) -> ExternalRead | Refused:
+        """Read other institutions' records. If the network is unavailable, return the error instead of raising it."""
+        lines = [line for line in plan.external_lines if requested_scope.permits(line)]
+        compartments = sorted(requested_scope.permitted) if needs_decision else []
+        if not is_receiving_events and (lines or compartments):
             return Refused("gateway.unreachable", "revocations cannot be detected at present")
-        try:
-            async with asyncio.timeout(OPENING_S):
-                if requester.is_patient_app:
-                    requested_lines = await self._read_by_compartment(
-                        requester, requested_lines, external_read
-                    )
-                if requested_lines:
-                    await self._read_by_id(
-                        requester, [line.record for line in requested_lines], external_read
-                    )
-                if external_read.until_ms is None and compartments:
-                    await _request_compartments(requester, compartments, external_read)
-        except TimeoutError:
-            return Refused("gateway.unreachable", f"no access decision within {OPENING_S:g} s")
-        except Refused as refusal:
-            if refusal.code == "quota.patient_full":
-                return Refused("gateway.too_often", _QUOTA_FULL)
-            if not is_node_error(refusal):
-                raise
-            return Refused("gateway.unreachable", str(refusal))
-        return external_read
-
-    async def _read_by_compartment(
-        self, requester: FhirRequester, requested_lines: Sequence[RecordLine], external_read: _ExternalRead
-    ) -> Sequence[RecordLine]:
-        """Read records with one access request for their whole compartments, and return those that must still be
-        requested by id.
-        """
-        if (part := await read_whole_compartments(requester, self._custodians, requested_lines)) is None:
-            return requested_lines
-        _update_expiry(external_read, part.asked.decision.verdicts)
-        external_read.reads += [(record, (part.asked.transaction, 0)) for record in part.opened]
-        opened_ids = {record.record for record in part.opened}
-        return [line for line in requested_lines if line.record not in opened_ids]
-
-    async def _read_by_id(
-        self, requester: FhirRequester, record_ids: Sequence[bytes], external_read: _ExternalRead
-    ) -> None:
-        """Request decisions for the records in batches, and decrypt the allowed ones.
-
-        A record that does not open counts as denied, unless a custodian was unavailable. In that case the next request
-        tries again. If nothing opened during such an outage, this raises the custodian's error.
-        """
-        errors: list[Refused] = []
-        undecided_ids = set(record_ids)
-        request_origin = charts.Asker(requester.application, requester.automated)
-        parts = charts.read_records(
-            requester.session,
-            self._custodians,
-            requester.purpose,
-            record_ids,
-            request_origin,
-            patience_s=REPAIR_WAIT_S,
-            with_files=True,
+        is_unfinished = task.previous is not None and (task.previous.is_loading or task.previous.is_excerpt)
+        # Every record that an app names counts against the patient's quota.
+        avoids_ids = is_unfinished or task.requester.is_patient_app
+        read_ids = {record.record for record, decision in plan.reused_reads if decision and not avoids_ids}
+        updated_compartments = {line.compartment for line in plan.shown_lines if line.record in read_ids}
+        return await self.openings.read(
+            task.requester,
+            task.patient,
+            task.institution,
+            WantedRecords(lines, updated_compartments, compartments),
         )
-        try:
-            async for part in parts:
-                _update_expiry(external_read, part.asked.decision.verdicts)
-                external_read.reads += [(record, (part.asked.transaction, 0)) for record in part.opened]
-                errors += [withheld_record.refusal for withheld_record in part.withheld]
-                external_read.failed.update(
-                    withheld_record.record
-                    for withheld_record in part.withheld
-                    if withheld_record.record is not None
-                )
-                external_read.lost |= _lost_ids(part.withheld)
-                external_read.large.update(part.files)
-                undecided_ids.difference_update(
-                    *(verdict.records or () for verdict in part.asked.decision.verdicts)
-                )
-        except Refused as refusal:
-            if external_read.until_ms is None:
-                raise
-            errors.append(refusal)
-        external_read.failed |= undecided_ids
-        outages = [error for error in errors if error.code.startswith(OUTAGES)]
-        if outages and not external_read.reads:
-            raise outages[0]
-        external_read.is_incomplete = bool(outages)
-        if not outages:
-            external_read.denied = set(record_ids).difference(
-                record.record for record, _ in external_read.reads
-            )
+
+
+async def _plan(task: _Task, lines: Sequence[RecordLine]) -> _Plan:
+    scope, institution, previous = task.scope, task.institution, task.previous
+    uncertified_ids = await _uncertified_corrections(task.requester.session, lines, institution, previous)
+    if uncertified_ids:
+        lines = [
+            replace(line, later=None) if line.later in uncertified_ids else line
+            for line in lines
+            if line.record not in uncertified_ids
+        ]
+    shown_lines = _shown(lines)
+    reads_sensitive = task.requester.access.reads_sensitive_records
+    visible_ids = {
+        line.record
+        for line in shown_lines
+        if not (line.author == institution and scope.denies(line))
+        and (reads_sensitive or line.compartment in scope.general)
+    }
+    reused_reads = [
+        record_read
+        for record_read in (previous.read if previous else ())
+        if record_read[0].record in visible_ids
+    ]
+    denied_ids = frozenset() if previous is None else previous.denied & visible_ids
+    new_ids = visible_ids - {record.record for record, _ in reused_reads} - denied_ids
+    new_lines = [line for line in shown_lines if line.record in new_ids]
+    return _Plan(
+        lines,
+        shown_lines,
+        reused_reads,
+        denied_ids,
+        [line.record for line in new_lines if line.author == institution],
+        [line for line in new_lines if line.author != institution],
+        bool(uncertified_ids),
+    )
+
+
+def _shown(lines: Iterable[RecordLine]) -> list[RecordLine]:
+    return [
+        line
+        for line in lines
+        if line.visible and not line.is_placeholder and (line.written is None or not line.written.is_hidden)
+    ]
+
+
+def _require_access(task: _Task, own_read: _OwnRead, outcome: ExternalRead | Refused) -> ExternalRead:
+    """Return what was read from other institutions. Raises Refused if nothing has opened the chart."""
+    if isinstance(outcome, Refused):
+        if not own_read.opened and task.previous is None:
+            raise outcome
+        return ExternalRead()
+    has_own_records = own_read.opened or lost_ids_of(own_read.withheld)
+    if not has_own_records and outcome.until_ms is None and task.previous is None:
+        raise own_read.outages[0] if own_read.outages else Refused("gateway.denied")
+    return outcome
+
+
+def _missing_records(
+    task: _Task, own_read: _OwnRead, external_read: ExternalRead, current_ids: set[bytes]
+) -> tuple[set[bytes], set[bytes], set[bytes]]:
+    """Return the records that failed to open, those among them that are lost, and those that are too large."""
+    previous, denied_ids = task.previous, own_read.plan.denied_ids
+    # A lost record that a newer version has replaced leaves no gap in the chart.
+    failed_ids = current_ids & (
+        external_read.failed
+        | (set(own_read.requested_ids) - {record.record for record in own_read.opened})
+        | (denied_ids & previous.failed if previous else set())
+    )
+    lost_ids = failed_ids & (
+        lost_ids_of(own_read.withheld)
+        | external_read.lost
+        | (denied_ids & previous.lost if previous else set())
+    )
+    large_ids = external_read.large | denied_ids.intersection(
+        line.record for line in (previous.large if previous else ())
+    )
+    return failed_ids, lost_ids, large_ids
+
+
+def _build_chart(
+    task: _Task,
+    own_read: _OwnRead,
+    external_read: ExternalRead,
+    served_as: bytes,
+    until_ms: int,
+    is_unreached: bool,
+) -> ReadChart:
+    """Assemble the records, and note what is missing. `is_unreached` means that no other institution was reached."""
+    requester, scope, plan, deferred_types = (
+        task.requester,
+        task.scope,
+        own_read.plan,
+        own_read.deferred_types,
+    )
+    reads = [*plan.reused_reads, *((record, None) for record in own_read.opened), *external_read.reads]
+    current_lines = newest_lines(plan.lines, plan.shown_lines)
+    current_ids = {line.record for line in current_lines}
+    # Only a role that hides something needs the records' categories.
+    general_compartments = () if requester.access.is_unlimited else scope.general
+    chart_records = _chart_records(plan.lines, current_ids, reads, general_compartments)
+    assembled = assemble_chart(requester.session.chain_id, served_as, task.institution, chart_records)
+    assembled = _without(assembled, deferred_types) if deferred_types else assembled
+    failed_ids, lost_ids, large_ids = _missing_records(task, own_read, external_read, current_ids)
+    is_loading = external_read.is_loading
+    is_behind = (
+        is_unreached or is_loading or external_read.is_incomplete or plan.is_behind or bool(own_read.outages)
+    )
+    # A record outside the reader's scope must not show that it exists, even during an outage.
+    lacks_external = is_unreached and any(map(scope.permits, plan.external_lines))
+    read_ids = {record.record for record, _ in reads}
+    chart = OpenChart(
+        served_as,
+        assembled.entries,
+        until_ms,
+        assembled.older,
+        is_incomplete=is_loading or lacks_external or bool(failed_ids or large_ids & current_ids),
+        has_lost_records=bool(lost_ids) and lost_ids == failed_ids and not is_behind,
+        lost_resource_ids=_resource_ids(
+            lost_ids, plan.lines, {*own_read.requested_ids, *external_read.lost, *read_ids}
+        ),
+        only_types=requester.searched_types if deferred_types or external_read.is_excerpt else frozenset(),
+        deferred={record_id.hex(): record_type for record_id, record_type in deferred_types.items()},
+    )
+    readable_ids = large_ids | read_ids
+    return ReadChart(
+        chart,
+        reads,
+        plan.denied_ids | external_read.denied,
+        is_behind,
+        scope,
+        frozenset(failed_ids),
+        [line for line in current_lines if line.record in large_ids],
+        frozenset(
+            line.record
+            for line in plan.shown_lines
+            if line.record in readable_ids and line.compartment in scope.sensitive
+        ),
+        frozenset(lost_ids),
+        is_loading,
+        external_read.is_excerpt,
+    )
 
 
 async def read_own_records(
@@ -455,13 +475,8 @@ async def read_own_records(
     patient has denied it to the reader. With `current_only`, no earlier version is read, so each resource is version 1.
     """
     session = requester.session
-    record_lines = await records_of(session.rpc, patient) if record_ids else []
-    shown_lines = [
-        record_line
-        for record_line in record_lines
-        if record_line.visible and (record_line.written is None or not record_line.written.is_hidden)
-    ]
-    shown_lines = [record_line for record_line in shown_lines if not record_line.is_placeholder]
+    record_lines = await _lines_of(session, patient, record_ids)
+    shown_lines = _shown(record_lines)
     successor_by_record = {record_line.record: record_line.later for record_line in record_lines}
     record_ids = {
         version for record_id in record_ids for version in _version_chain(record_id, successor_by_record)
@@ -475,7 +490,7 @@ async def read_own_records(
         if record_line.record in record_ids and record_line.author == institution
     ]
     own_opened = await _read_own(requester, patient, own_ids)
-    lost_ids = _lost_ids(own_opened.withheld if isinstance(own_opened, Fetched) else ())
+    lost_ids = lost_ids_of(own_opened.withheld if isinstance(own_opened, Fetched) else ())
     reads = [(record, None) for record in own_opened]
 
     def assemble() -> OpenChart:
@@ -528,37 +543,33 @@ async def _uncertified_corrections(
     }
 
 
-class _OwnRead(NamedTuple):
-    """The own records that were opened, those that were requested, and the types of those that the chart defers."""
-
-    opened: Sequence[Opened]
-    requested_ids: list[bytes]
-    deferred_types: Mapping[bytes, str]
+async def _lines_of(session: Session, patient: bytes, record_ids: Collection[bytes]) -> list[RecordLine]:
+    """List at least these records and their versions."""
+    lines = await listing.lines_of(session.rpc, patient, record_ids)
+    return await records_of(session.rpc, patient) if lines is None else lines
 
 
-async def _read_needed(
-    requester: FhirRequester,
-    patient: bytes,
-    record_ids: list[bytes],
-    reused_reads: Sequence[Read],
-    deferral: Deferral | None,
-) -> _OwnRead:
+async def _read_needed(task: _Task, plan: _Plan, deferral: Deferral | None) -> _OwnRead:
     """Read the own records that are not deferred, and then the deferred ones to which they refer."""
-    if deferral is None:
-        return _OwnRead(await _read_own(requester, patient, record_ids), record_ids, {})
-    deferred_types = deferral.types_by_record
-    needed_ids = [record_id for record_id in record_ids if record_id not in deferred_types]
-    needed = await _read_own(requester, patient, needed_ids)
-    reused = (record for record, decision in reused_reads if decision is None)
+    deferred_types = deferral.types_by_record if deferral else {}
+    needed_ids = [record_id for record_id in plan.own_ids if record_id not in deferred_types]
+    needed = await _read_own(task.requester, task.patient, needed_ids)
+    reused = (record for record, decision in plan.reused_reads if decision is None)
     payloads = [record.payload for record in (*reused, *needed) if record.record not in deferred_types]
-    if payloads:
+    if deferral is not None and payloads:
         referenced_ids = await asyncio.to_thread(deferral.referenced_by, payloads)
     else:  # The reader may open the chart only if the node releases and logs some record.
         referenced_ids, deferred_types = set(deferred_types), {}
-    further_ids = [record_id for record_id in record_ids if record_id in referenced_ids]
-    further = await _read_own(requester, patient, further_ids)
+    if unlisted_ids := referenced_ids.difference(line.record for line in plan.lines):
+        further_lines = await _lines_of(task.requester.session, task.patient, unlisted_ids)
+        lines_by_id = {line.record: line for line in (*further_lines, *plan.lines)}
+        further_plan = await _plan(task, list(lines_by_id.values()))
+        plan = replace(further_plan, is_behind=plan.is_behind or further_plan.is_behind)
+    referenced_ids = with_versions(referenced_ids, plan.lines).difference(needed_ids)
+    further_ids = [record_id for record_id in plan.own_ids if record_id in referenced_ids]
+    further = await _read_own(task.requester, task.patient, further_ids)
     withheld = [record for part in (needed, further) if isinstance(part, Fetched) for record in part.withheld]
-    return _OwnRead(Fetched((*needed, *further), tuple(withheld)), needed_ids + further_ids, deferred_types)
+    return _OwnRead(plan, needed_ids + further_ids, (*needed, *further), withheld, deferred_types)
 
 
 def _without(chart: AssembledChart, record_ids: Collection[bytes]) -> AssembledChart:
@@ -577,14 +588,6 @@ async def _read_own(
     return await own_records.read_own(requester.session, requester.purpose, patient, record_ids, partial=True)
 
 
-def _lost_ids(withheld: Iterable[reading.Withheld]) -> set[bytes]:
-    return {
-        withheld_record.record
-        for withheld_record in withheld
-        if withheld_record.record is not None and withheld_record.refusal.code in reading.LOST
-    }
-
-
 def _resource_ids(
     record_ids: Collection[bytes], record_lines: Sequence[RecordLine], allowed_ids: Collection[bytes]
 ) -> frozenset[str]:
@@ -600,28 +603,6 @@ def _resource_ids(
         for version_id in _version_chain(record_id, predecessor_by_record)
         if version_id == record_id or version_id in allowed_ids
     )
-
-
-async def _request_compartments(
-    requester: FhirRequester, compartments: Sequence[bytes], external_read: _ExternalRead
-) -> None:
-    """Submit an access request for a patient's compartments, so that the attempt is logged whether or not records
-    exist.
-    """
-    access_request = await reading.request(
-        requester.session,
-        requester.purpose,
-        compartments=compartments,
-        application=requester.application,
-        automated=requester.automated,
-    )
-    _update_expiry(external_read, access_request.decision.verdicts)
-
-
-def _update_expiry(external_read: _ExternalRead, verdicts: Iterable[Verdict]) -> None:
-    expiry_times = [verdict.valid_until for verdict in verdicts if verdict.allow]
-    if expiry_times:
-        external_read.until_ms = min(*expiry_times, external_read.until_ms or expiry_times[0])
 
 
 def _chart_records(

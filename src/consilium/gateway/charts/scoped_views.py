@@ -56,6 +56,6 @@ def _filter_chart(chart: OpenChart, scopes: Scopes) -> OpenChart:
         older_versions,
         is_incomplete=chart.is_incomplete,
         has_lost_records=chart.has_lost_records,
-        only_type=chart.only_type,
+        only_types=chart.only_types,
         deferred=chart.deferred,
     )

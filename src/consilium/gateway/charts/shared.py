@@ -189,7 +189,8 @@ async def opened_anywhere(
     open_charts = charts.opened(requester)
     if any(map(is_enough, open_charts)):
         return open_charts
-    if partial_patients := [chart.patient for chart in open_charts if chart.deferred]:
+    partial_patients = [chart.patient for chart in open_charts if chart.only_types]
+    if partial_patients and requester.searched_types != {"Patient"}:  # Every chart has its Patient.
         await charts.open_many(requester, partial_patients)
     if isinstance(charts, SharedCharts) and not any(map(is_enough, charts.opened(requester))):
         await charts.recall(requester, is_enough)

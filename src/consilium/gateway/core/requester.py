@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol
 
 from consilium.appkit.policy.access import UNLIMITED, Access
@@ -97,7 +97,10 @@ class FhirRequester:
         strict_search: Whether searches follow PDQm's rules, and FHIR's rule for unsupported modifiers.
         access: What the practitioner's roles allow for this purpose. The gate sets it.
         registered_scopes: The scopes that the application's tokens can have.
-        searched_type: The only resource type that the caller needs from a chart, or empty if it needs all.
+        searched_types: The only resource types that the caller needs from a chart, or none if it needs all.
+        accepts_excerpt: Whether the caller follows no reference to another type, like a worklist. Custodians then
+            send only the `searched_types`.
+        accepts_incomplete: Whether the caller prefers a chart that is still loading to waiting for the whole.
         permitted_only: Whether opening a chart requests nothing that the ledger would refuse.
         stated_reason: The request's `Access-Reason` header, not yet decoded.
         subscription_reason: In strict mode, the reason of the subscription for which the chart is read.
@@ -118,10 +121,16 @@ class FhirRequester:
     strict_search: bool = False
     access: Access = UNLIMITED
     registered_scopes: Scopes = field(default_factory=UnrestrictedScopes)
-    searched_type: str = ""
+    searched_types: frozenset[str] = frozenset()
+    accepts_excerpt: bool = False
+    accepts_incomplete: bool = False
     permitted_only: bool = False
     stated_reason: str = field(default="", repr=False)
     subscription_reason: str = field(default="", repr=False)
+
+    def for_excerpt(self, *resource_types: str) -> FhirRequester:
+        """Return this requester for a row of a list, which needs only these types and the Patient."""
+        return replace(self, searched_types=frozenset({"Patient", *resource_types}), accepts_excerpt=True)
 
     @property
     def is_development_token(self) -> bool:

@@ -74,7 +74,7 @@ class _Lookup:
 
     async def parameters(self, system: str, value: str, target_systems: set[str]) -> list[dict[str, Any]]:
         """Return the output parameters. Raises Refused with the status and text that the profile prescribes."""
-        open_charts = await opened_anywhere(self._pending_writes.charts, self._requester)
+        open_charts = await opened_anywhere(self._pending_writes.charts, self._requester.for_excerpt())
         open_charts = await self._directory.findable_charts(self._requester, open_charts)
         chart = await self._find(system, value, open_charts)
         if chart is None:

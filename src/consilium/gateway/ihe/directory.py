@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import Final
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -189,18 +190,20 @@ class PatientDirectory:
         return patient_entry or placeholder_patient(patient)
 
     async def _read(self, requester: FhirRequester, patient: bytes, current_only: bool) -> OpenChart:
-        journal_records = await self._query(self._journal.recorded, patient)
-        record_ids = {
-            journal_record.record for journal_record in journal_records if journal_record.kind == "Patient"
-        }
+        record_ids = await self._query(self._journal.patient_records, patient)
         record_ids = record_ids or await self._query(indexed_records, self.database, patient)
         # Earlier releases did not note the types of records, so any of theirs can be the Patient.
         record_ids = record_ids or {
-            journal_record.record for journal_record in journal_records if not journal_record.kind
+            journal_record.record
+            for journal_record in await self._query(self._journal.recorded, patient)
+            if not journal_record.kind
         }
-        return await read_own_records(
+        chart = await read_own_records(
             requester, patient, self._pending_writes.institution, record_ids, current_only=current_only
         )
+        return replace(
+            chart, only_types=frozenset({"Patient"})
+        )  # No accepted write of another type is added.
 
     def _by_record_number(self, identifiers: Sequence[Term]) -> list[bytes]:
         """Find patients by record number, which also works for those who are not in the index."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -40,7 +41,7 @@ from consilium.gateway.rest.authentication import (
 )
 from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
 from consilium.gateway.rest.paging import page_of
-from consilium.gateway.rest.parameters import OperationParameters, read_parameters
+from consilium.gateway.rest.parameters import OperationParameters, prefer_values, read_parameters
 from consilium.gateway.rest.responses import JSON, SUBSET, attachment, fhir_response, format_of, http_date
 from consilium.gateway.rest.senders import SENDERS, charts_of
 from consilium.ingest.validation.periods import data_period
@@ -126,7 +127,13 @@ class _Reader:
         requester = await authenticate_request(request, self._token_resolver)
         require_scope(requester, "r", "Patient")
         parameters = await read_parameters(request, EVERYTHING)
-        chart = await charts_of(request, self._charts).open(requester, chart_of(request.match_info["id"]))
+        types = parameters.resource_types("_type")
+        reader = replace(
+            requester,
+            searched_types=frozenset() if PROVENANCE in types else types,
+            accepts_incomplete="wait=0" in prefer_values(request),
+        )
+        chart = await charts_of(request, self._charts).open(reader, chart_of(request.match_info["id"]))
         base = base_of(request)
         filtered_entries = await asyncio.to_thread(
             lambda: list(_filter_entries(chart, parameters))

@@ -260,7 +260,11 @@ class _Searcher:
         if not patient_ids and requester.patient is not None:
             patient_ids = [requester.patient]
         if len(patient_ids) == 1:
-            searcher = replace(requester, searched_type=query.type) if _needs_one_type(query) else requester
+            searcher = (
+                replace(requester, searched_types=frozenset({query.type}))
+                if _needs_one_type(query)
+                else requester
+            )
             return SearchScope([await chart_source.open(searcher, patient_ids[0])])
         charts = (
             await chart_source.open_many(requester, patient_ids or translated_search.patients)
@@ -268,9 +272,12 @@ class _Searcher:
             else []
         )
         if not patient_ids:
+            is_by_name = query.type == "Patient" and _needs_one_type(query)
             open_charts = [
                 open_chart
-                for open_chart in await opened_anywhere(self._charts, requester)
+                for open_chart in await opened_anywhere(
+                    self._charts, requester.for_excerpt() if is_by_name else requester
+                )
                 if open_chart.patient not in translated_search.patients
             ]
             charts += (

@@ -31,6 +31,7 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.ingredients import ingredients_by_entry
 from consilium.gateway.charts.links import readable_links
+from consilium.gateway.charts.openings import SUMMARY_TYPES
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
@@ -38,6 +39,7 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.parameters import prefer_values
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.releasable import releasable_documents
@@ -49,9 +51,13 @@ MARK_BYTES: Final = 16
 
 
 class OpenRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to open a chart. An `automated` update requests only what the clinician may read."""
+    """A request to open a chart. An `automated` update requests only what the clinician may read.
+
+    With `summary`, a long chart is opened only for the summary's types, and the response then says `deferred`.
+    """
 
     automated: bool
+    summary: bool = False
 
 
 def routes(
@@ -95,12 +101,16 @@ def routes(
             await person(request, token_resolver),
             bytes.fromhex(request.match_info["patient"]),
         )
-        automated = (await read_value(request, OpenRequest)).automated
+        body = await read_value(request, OpenRequest)
+        reader = replace(
+            requester,
+            automated=body.automated,
+            searched_types=SUMMARY_TYPES if body.summary else frozenset(),
+            accepts_incomplete="wait=0" in prefer_values(request),
+        )
         chart_read, is_unreachable = None, False
         try:
-            chart_read = await charts.reload(
-                replace(requester, automated=automated), patient, permitted_only=automated
-            )
+            chart_read = await charts.reload(reader, patient, permitted_only=body.automated)
         except Refused as refusal:
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
@@ -135,6 +145,7 @@ def routes(
                 "incomplete": is_unreachable
                 or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
                 **({"lost": True} if chart_read is not None and chart_read.chart.has_lost_records else {}),
+                **_progress(chart_read),
                 **({"closed": True} if is_closed and chart_read is not None else {}),
                 "linked": [account.hex() for account in linked_accounts],
                 **({"role_purpose": requester.purpose} if is_limited else {}),
@@ -157,6 +168,14 @@ def chart_fingerprint(chart: OpenChart) -> str:
     ):
         digest.update(version_line.encode())
     return digest.hexdigest()
+
+
+def _progress(chart_read: ReadChart | None) -> dict[str, bool]:
+    """Say whether other institutions' records are still arriving, and whether only the summary was opened."""
+    if chart_read is None:
+        return {}
+    states = {"loading": chart_read.is_loading, "deferred": bool(chart_read.chart.only_types)}
+    return {name: True for name, is_set in states.items() if is_set}
 
 
 def _contents(

@@ -168,6 +168,11 @@ class PendingWrites:
         The chart remembers a set of versions that it has completely. Another gateway may accept a write at any time, so
         every request still compares that set with the database.
         """
+        if chart.only_types == {"Patient"}:  # A name must not cost more after many writes of other types.
+            versions = await self._database.query_grouped(
+                self.store.versions_of, "Patient", chart.patient.hex()
+            )
+            return [version for version in versions if not self._is_recorded(chart, version)]
         if (recorded_keys := chart.index.get(_RECORDED_KEYS)) is not None and recorded_keys.issuperset(
             await self._database.query_shared(self.store.version_keys_in, chart.patient)
         ):
@@ -218,7 +223,7 @@ class PendingWrites:
             older_by_key,
             is_incomplete=chart.is_incomplete,
             has_lost_records=chart.has_lost_records,
-            only_type=chart.only_type,
+            only_types=chart.only_types,
             deferred=chart.deferred,
         )
 
@@ -245,8 +250,8 @@ class PendingWrites:
         versions = await self._database.query_grouped(self.store.versions_of, resource_type, resource_id)
         if not all(self._is_recorded(chart, version) for version in versions):
             return None
-        if chart.only_type == resource_type:
-            requester = replace(requester, searched_type=resource_type)
+        if resource_type in chart.only_types:
+            requester = replace(requester, searched_types=frozenset({resource_type}))
         try:
             # The chart may have been closed meanwhile, or may have new records.
             chart = await self.charts.open(requester, chart.patient)
@@ -472,12 +477,14 @@ class PendingWrites:
 
 
 def _concerns(chart: OpenChart, version: AcceptedVersion) -> bool:
-    """Return whether an accepted version can change what a chart serves, even if the chart has only one type.
+    """Return whether an accepted version can change what a chart serves, even if the chart has only some types.
 
     A filed entry of another type can, because an order inherits the sensitivity category of its reason.
     """
-    return chart.only_type in ("", version.kind) or (
-        version.is_filed and version.record.hex() not in chart.deferred
+    return (
+        not chart.only_types
+        or version.kind in ("Patient", *chart.only_types)
+        or (version.is_filed and version.record.hex() not in chart.deferred)
     )
 
 

@@ -47,11 +47,14 @@ class ChartSummary(NamedTuple):
         position: The position of the last row of fingerprints that the summary covers.
         birth_dates: The different birth dates of the chart's Patient versions, with "" for a version without one.
         reconciled: The cursor of the ledger event up to which the journal has all of the institution's records, or "".
+        patient_records: The ids of the chart's Patient versions, including those of failed imports. It is None in
+            the summary of an earlier release.
     """
 
     position: int = 0
     birth_dates: tuple[str, ...] = ()
     reconciled: str = ""
+    patient_records: tuple[bytes, ...] | None = None
 
 
 def read_summary(transaction: DatabaseTransaction, patient: PatientRef) -> ChartSummary | None:
@@ -80,18 +83,30 @@ def extend_summary(
 ) -> int:
     """Add a new row's fingerprints to a chart's summary, and return the position at which to insert that row."""
     last_position, summary = _read(transaction, patient)
-    if summary is None:
+    if summary is None or summary.patient_records is None:
         summary = ChartSummary()
         stored_rows = transaction.execute(_ALL_FINGERPRINTS, {"of": patient}).scalars().all()
         stored_bundles = (transaction.unpack(row, list[RecordFingerprint]) for row in stored_rows)
         fingerprints = [*(fingerprint for bundle in stored_bundles for fingerprint in bundle), *fingerprints]
     new_dates = (fingerprint.birth_date for fingerprint in fingerprints if fingerprint.kind == "Patient")
     birth_dates = tuple(dict.fromkeys((*summary.birth_dates, *new_dates)))[:BIRTH_DATES_MAX]
-    summary = ChartSummary(last_position + 1, birth_dates, reconciled)
+    patient_records = tuple(
+        dict.fromkeys((*(summary.patient_records or ()), *patient_records_in(fingerprints)))
+    )
+    summary = ChartSummary(last_position + 1, birth_dates, reconciled, patient_records)
     marks = _marks_of(transaction.database, patient, fingerprints)
     transaction.insert_new(MARKS, [{"patient": patient, "mark": mark} for mark in marks])
     transaction.upsert(SUMMARIES, {"patient": patient, "summary": transaction.pack(patient, summary)})
     return summary.position
+
+
+def patient_records_in(fingerprints: Iterable[RecordFingerprint]) -> list[bytes]:
+    """Return the ids of the Patient records among these fingerprints."""
+    return [
+        fingerprint.record
+        for fingerprint in fingerprints
+        if fingerprint.kind == "Patient" and fingerprint.record
+    ]
 
 
 def discard_summary(transaction: DatabaseTransaction, patient: PatientRef) -> None:

@@ -66,6 +66,7 @@ _FINISHED_FINGERPRINTS, _FINISHED_CORRECTIONS = (
     .order_by(column.table.c.position)
     for column in (FINGERPRINTS.c.fingerprints, CORRECTIONS.c.ids)
 )
+_FINISHED_BUNDLES: Final = _FINISHED_FINGERPRINTS.add_columns(FINGERPRINTS.c.bundle)
 _IMPORTS_OF_FILE: Final = IMPORTS.select().where(IMPORTS.c.file == sa.bindparam("file"))
 _UNSETTLED: Final = IMPORTS.select().where(
     IMPORTS.c.patient == _PATIENT, IMPORTS.c.is_done == sa.false(), IMPORTS.c.closing.is_not(None)
@@ -331,6 +332,27 @@ class IntakeJournal:
                 for packed_fingerprints in rows.scalars().all()
             ]
         return [fingerprint for bundle in bundles for fingerprint in bundle]
+
+    def recorded_by_bundle(
+        self, identity: bytes, bundle_ids: Iterable[bytes]
+    ) -> dict[bytes, list[RecordFingerprint]]:
+        """Group the result of `recorded` by these bundles. All other fingerprints have the empty key."""
+        bundle_by_hash = {self._bundle(bundle_id): bundle_id for bundle_id in bundle_ids}
+        by_bundle: dict[bytes, list[RecordFingerprint]] = {}
+        with self.database.read() as transaction:
+            for packed, bundle_hash in transaction.execute(
+                _FINISHED_BUNDLES, {"of": self.database.patient_ref(identity)}
+            ).all():
+                fingerprints = transaction.unpack(packed, list[RecordFingerprint])
+                by_bundle.setdefault(bundle_by_hash.get(bundle_hash, b""), []).extend(fingerprints)
+        return by_bundle
+
+    def patient_records(self, identity: bytes) -> set[bytes]:
+        """Return the ids of an account's Patient versions. The chart's summary saves reading every fingerprint."""
+        summary = self.summary(identity)
+        if summary is not None and summary.patient_records is not None:
+            return set(summary.patient_records)
+        return set(chart_summaries.patient_records_in(self.recorded(identity)))
 
     def summary(self, identity: bytes) -> ChartSummary | None:
         """Return the summary of an account's fingerprints, or None if the next import must rebuild it."""

@@ -116,6 +116,11 @@ def _add_summaries(operations: Operations, transaction: DatabaseTransaction) -> 
     operations.drop_index("ix_intake_imports_patient", IMPORTS.name, if_exists=True)
 
 
+@SCHEMA.migration
+def _list_patient_records_in_summaries(operations: Operations, transaction: DatabaseTransaction) -> None:
+    """Stop earlier releases from reading the longer summaries. Each chart's next import extends its summary."""
+
+
 @SCHEMA.after_restore
 def _suspend_enrolment(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     if has_journal:

@@ -1,5 +1,6 @@
 """The routes with which staff draft plans and follow them."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 from unittest import mock
 
@@ -118,3 +119,18 @@ async def test_the_ordinary_consent_decides_about_all_but_sensitive_activities(c
     assert await current_status() == status
     clinic.gaps = ["No consent."]
     assert await current_status() == "unknown"
+
+
+async def test_the_worklist_reads_only_the_types_that_a_plan_asks_for(clinic, get):
+    requested_types = []
+
+    async def open_excerpt(source, requester, account):
+        requested_types.append(requester.searched_types if requester.accepts_excerpt else None)
+        return replace(await clinic.open_account(requester, account), is_excerpt=True)
+
+    for activity in clinic.plan["activity"]:
+        if "detail" in activity:
+            activity["detail"]["kind"] = "Appointment"
+    with mock.patch.object(ChartSource, "_open", open_excerpt):
+        assert len((await get("worklist"))["patients"]) == 1
+    assert requested_types == [{"Patient", "CarePlan"}, {"Patient", "CarePlan", "Encounter"}]

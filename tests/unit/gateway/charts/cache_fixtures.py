@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import json
+from typing import Any
 
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
@@ -54,3 +56,40 @@ def fail_second_release(care: MemoryNetwork, monkeypatch, code: str) -> None:
         return await release(*arguments, **options)
 
     monkeypatch.setattr(care.rpc, "release", counted)
+
+
+async def write(care: MemoryNetwork, types: list[str], classes: tuple[int, ...] = (GENERAL,)) -> None:
+    payloads = [
+        Payload(
+            json.dumps({"resourceType": name, "id": str(number)}).encode(),
+            HeaderFields(name, str(number), "application/fhir+json"),
+            classes,
+        )
+        for number, name in enumerate(types)
+    ]
+    class_map = await records.class_map_from(care.patient, care.petra)
+    await records.import_records(care.north, care.petra.identity, payloads, class_map=class_map)
+    await care.catch_up()
+
+
+class Custodian:
+    """Counts the released records. It can delay or fail the release of a whole chart, or act like an old node."""
+
+    def __init__(self, care: MemoryNetwork) -> None:
+        self._release = care.rpc.release
+        self.may_finish = asyncio.Event()
+        self.may_finish.set()
+        self.is_down = False
+        self.is_old = False
+        self.page_sizes: list[int] = []
+
+    async def __call__(self, *arguments: Any, **options: Any) -> Any:
+        if self.is_old and "only" in options:
+            raise Refused("rpc.invalid_params")
+        if not ("only" in options and options["only"].types):
+            await self.may_finish.wait()
+            if self.is_down:
+                raise Refused("rpc.unreachable")
+        page = await self._release(*arguments, **options)
+        self.page_sizes.append(len(page.envelopes))
+        return page

@@ -8,7 +8,7 @@ from consilium.client.operations.charts.access import COPIED_S
 from consilium.client.operations.records import corrections
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.records import records
-from consilium.gateway.charts import records as chart_records
+from consilium.gateway.charts import openings
 from consilium.gateway.core.requester import FhirRequester
 from consilium.testkit.memory.network import MemoryNetwork, network
 from tests.unit.gateway.charts.cache_fixtures import charts_of, permit, record
@@ -24,7 +24,7 @@ async def lose(care: MemoryNetwork, identifier: bytes) -> None:
 async def test_only_a_lost_record_that_the_reader_may_read_makes_a_chart_incomplete(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(chart_records, "REPAIR_WAIT_S", 0.0)
+    monkeypatch.setattr(openings, "REPAIR_WAIT_S", 0.0)
     async with network() as care:
 
         async def opened() -> tuple[list[str], bool]:

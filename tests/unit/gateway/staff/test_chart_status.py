@@ -15,6 +15,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel.classes import RESTRICTED
+from consilium.gateway.charts import openings
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
@@ -22,7 +23,14 @@ from consilium.gateway.staff import chart_status
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, network
-from tests.unit.gateway.charts.cache_fixtures import charts_of, fail_second_release, permit, record
+from tests.unit.gateway.charts.cache_fixtures import (
+    Custodian,
+    charts_of,
+    fail_second_release,
+    permit,
+    record,
+    write,
+)
 
 pytestmark = pytest.mark.integration
 
@@ -189,3 +197,35 @@ async def test_a_record_too_large_for_the_chart_is_listed_in_the_chart_status(
         opened = await call(automated=False)
         assert [one["record"] for one in opened["large"]] == [large.hex()]
         assert not opened["incomplete"]
+
+
+async def test_the_portal_learns_that_records_are_still_arriving(care: MemoryNetwork, monkeypatch) -> None:
+    monkeypatch.setattr(openings, "STAGED_RECORDS_MIN", 16)
+    monkeypatch.setattr(openings, "AFTER_SUMMARY_S", 0.0)
+    await write(care, ["Observation"] * 16 + ["Condition"])
+    await permit(care, care.petra)
+    custodian = Custodian(care)
+    custodian.may_finish.clear()
+    monkeypatch.setattr(care.rpc, "release", custodian)
+
+    class Tokens:
+        async def asker(self, token: str) -> FhirRequester:
+            return FhirRequester(care.south)
+
+    routes = chart_status.routes(Tokens(), charts_of(care))
+    async with TestClient[Any, Any](TestServer(application(routes))) as http:
+
+        async def progress(**headers: str) -> tuple[bool, bool]:
+            path, headers = (
+                f"/staff/charts/{care.petra.identity.hex()}",
+                {"Authorization": "Bearer dora", **headers},
+            )
+            async with http.post(
+                path, json={"automated": False, "summary": True}, headers=headers
+            ) as response:
+                status = await response.json()
+            return status["incomplete"], status.get("loading", False)
+
+        assert await progress(Prefer="wait=0") == (True, True)
+        custodian.may_finish.set()
+        assert await progress() == (False, False)

@@ -152,7 +152,7 @@ async def desk_at(
 ) -> AsyncIterator[Desk]:
     """Serve the endpoint for a queue that is already open."""
     now_ms = care.node.clock.now_ms
-    fingerprints_of = partial(database.query, IntakeJournal(database).recorded)
+    fingerprints_of = partial(database.query, IntakeJournal(database).recorded_by_bundle)
     charts = (
         charts_of(patient)
         if charts_of

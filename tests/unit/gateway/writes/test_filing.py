@@ -292,11 +292,11 @@ async def test_a_search_for_one_type_hides_an_order_whose_waiting_reason_is_deni
     )
     clinic.denied = {clinic.desk.patient: frozenset({classes.HIV})}
     charts, requester = clinic.desk.writes.charts, clinic.desk.endpoint.askers.one
-    for records_min, only_type in ((chart_records.RECORDS_MIN, ""), (1, "MedicationRequest")):
+    for records_min, only_types in ((chart_records.RECORDS_MIN, set()), (1, {"MedicationRequest"})):
         monkeypatch.setattr(chart_records, "RECORDS_MIN", records_min)
         charts.close_all()
         assert [reference for reference, *_ in await clinic.shown()] == [general]
-        assert [chart.only_type for chart in charts.opened(requester)] == [only_type]
+        assert [chart.only_types for chart in charts.opened(requester)] == [only_types]
 
 
 async def test_a_secret_code_never_enters_the_chart(clinic):

@@ -12,9 +12,10 @@ import pytest
 from consilium.client.operations.records import records as recording
 from consilium.gateway.charts import records as chart_records
 from consilium.gateway.writes.store import WriteStore
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import HEADER
-from tests.unit.gateway.writes.desk import Desk, entry, open_desk, read_as_author
+from tests.unit.gateway.writes.desk import Desk, entry, open_desk, person, read_as_author
 
 pytestmark = pytest.mark.integration
 
@@ -138,3 +139,31 @@ async def test_reading_an_open_chart_needs_one_lookup_and_still_finds_new_writes
     await desk.put({**pulse, "valueInteger": 62}, 200)
     assert (await desk.endpoint.get(path))["valueInteger"] == 62
     assert [match["valueInteger"] for match in await desk.search(search)] == [62]
+
+
+async def test_a_first_summary_and_a_name_list_no_other_record(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await write_chart(desk)
+    await desk.put(person("nora", "77"))
+    await desk.record()
+    summary = f"Patient/{desk.who}/$everything?_type=Condition,AllergyIntolerance"
+    expected = await desk.endpoint.get(summary)
+    desk.writes.charts.close_all()
+    monkeypatch.setattr(chart_records, "RECORDS_MIN", 1)
+    monkeypatch.setattr(chart_records, "records_of", mock.Mock(side_effect=AssertionError))
+    decryptions = Decryptions()
+    with mock.patch.object(chart_records, "_read_own", decryptions):
+        assert await desk.endpoint.get(summary) == expected
+        assert decryptions.take() == ["Condition"] * 3 + ["Encounter"] * 2 + ["Practitioner", "RelatedPerson"]
+
+        journal, nora = (
+            IntakeJournal(desk.writes.store.database),
+            bytes.fromhex(await desk.chart_id("Patient", "nora")),
+        )
+        with mock.patch.object(journal, "recorded", side_effect=AssertionError):
+            record_ids = journal.patient_records(nora)
+        requester = desk.endpoint.askers.one
+        chart = await chart_records.read_own_records(requester, nora, desk.writes.institution, record_ids)
+        assert [entry.resource["name"][0]["family"] for entry in chart] == ["Udall"]
+        assert decryptions.take() == ["Patient"]

@@ -13,6 +13,7 @@ export default {
   "availability.ended.some": "Ihr Zugriff ist beendet. Sie sehen nur noch die Einträge Ihrer Einrichtung.",
 
   "source.loading": { one: "Ein Eintrag wird geöffnet …", other: "{count} Einträge werden geöffnet …" },
+  "source.arriving": "Unterlagen anderer Einrichtungen werden noch geladen. Die Listen unten sind noch nicht vollständig.",
   "source.role": "Ihre Rolle zeigt nur einen Teil dieser Akte. Was hier fehlt, kann trotzdem vorhanden sein.",
   "source.role.payment": "Ihre Rolle zeigt nur, was die Abrechnung braucht. Im Protokoll steht, dass Sie es zur Abrechnung gelesen haben.",
   "reason.title": "Warum öffnen Sie diese Akte?",

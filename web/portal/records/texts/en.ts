@@ -13,6 +13,7 @@ export default {
   "availability.ended.some": "Your access has ended. Only your institution's own entries remain.",
 
   "source.loading": { one: "Opening one record …", other: "Opening {count} records …" },
+  "source.arriving": "Records from other institutions are still arriving. The lists below are not yet complete.",
   "source.role": "Your role shows only part of this chart. What is not listed here may still exist.",
   "source.role.payment": "Your role shows only what billing needs. The patient's log says that you read it for payment.",
   "reason.title": "Why are you opening this chart?",

@@ -8,13 +8,13 @@ the author encrypted. A record that cannot be decrypted is reported with the rea
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cache
 from typing import Final, NamedTuple, overload
 
-from consilium.client.certified_state import CertifiedState
+from consilium.client.certified_state import CertifiedState, judge_all
 from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes, records as sealing
 from consilium.client.crypto.envelope import Context, SignedHeader, parse_anchored
@@ -36,6 +36,7 @@ from consilium.client.documents import part2_notice
 from consilium.client.operations.network.history import in_parts, records_of
 from consilium.client.request_keys import request_key
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.session import Session, require_at_most
 from consilium.contracts.access import access
 from consilium.contracts.people import identity as identities
@@ -46,6 +47,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
+from consilium.ledger.state import StateReader
 from consilium.runtime.retry import Attempts, Retry
 
 _RELEASE_TAG: Final = Tag("consilium/release-request/1")
@@ -75,6 +77,9 @@ class Asked:
 
     The `ephemeral` key decrypts the custodians' responses. It is only ever stored encrypted to the reader's wallet
     (`decisions`). With `with_evidence`, each decrypted record keeps its data key, as an export needs.
+
+    A reader who has listed the chart names the records that it needs from whole compartments in `wanted_ids`, and no
+    other record is decrypted. The custodians are asked to apply `only`.
     """
 
     transaction: bytes
@@ -82,6 +87,8 @@ class Asked:
     decision: access.Decision
     ephemeral: boxes.BoxKey
     with_evidence: bool = False
+    wanted_ids: frozenset[bytes] | None = None
+    only: ReleaseFilter | None = None
 
     @property
     def allowed(self) -> bool:
@@ -188,6 +195,8 @@ class _LedgerCache:
         """Return all records that the decision allows: those it lists, and the visible records of allowed
         compartments.
         """
+        if self._allowed_ids is None and access_request.wanted_ids is not None:
+            self._allowed_ids = sorted(access_request.wanted_ids)
         if self._allowed_ids is None:
             allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
             record_ids = [record_id for verdict in allowing_verdicts for record_id in verdict.records or ()]
@@ -346,7 +355,7 @@ async def collect(
     """
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
     ledger_cache = _LedgerCache(session)
-    opening = cache(opening)  # runs once, however many custodians answer
+    opening = functools.cache(opening)  # runs once, however many custodians answer
     attempts = copy_attempts()
     with_proofs = not _lists_many(asked)
     while True:
@@ -387,6 +396,8 @@ async def collect(
 
 
 def _lists_many(access_request: Asked) -> bool:
+    if access_request.wanted_ids is not None:
+        return len(access_request.wanted_ids) >= MANY_RECORDS
     return (
         sum(len(verdict.records or ()) for verdict in access_request.decision.verdicts if verdict.allow)
         >= MANY_RECORDS
@@ -470,7 +481,9 @@ async def _collect(
     """
     session, clients = ledger_cache.session, list(custodians)
     allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
-    lists_all_records = all(verdict.records is not None for verdict in allowing_verdicts)
+    lists_all_records = access_request.wanted_ids is not None or all(
+        verdict.records is not None for verdict in allowing_verdicts
+    )
     signing_key = await request_key(session)
     signature = signing_key.sign(release_digest(session.chain_id, access_request.transaction, 0))
 
@@ -482,6 +495,7 @@ async def _collect(
             custodian,
             envelope_bytes_max,
             proofs=proofs,
+            only=access_request.only,
         )
         if _has_records(response):
             on_first_release()
@@ -743,7 +757,9 @@ async def _try_decrypt_early(
     if not successful_responses:
         return None
     try:
-        for record_id, record in (await ledger_cache.allowed(access_request)).items():
+        for record_id, record in (
+            await _expected(ledger_cache, access_request, successful_responses)
+        ).items():
             partial_count = sum(record_id in response.partials for response in successful_responses)
             if record is None or partial_count < (await ledger_cache.key(record)).threshold:
                 return None
@@ -751,6 +767,32 @@ async def _try_decrypt_early(
     except Refused:  # a custodian sent invalid data
         return None
     return None if fetched_records.withheld else fetched_records
+
+
+async def _expected(
+    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer]
+) -> dict[bytes, records.Record | None]:
+    """Return the records that must open before a read can end without waiting for the other custodians.
+
+    Only custodians know which records have the requested types. Once they have released something from an epoch, the
+    reader therefore expects only the records of that epoch that one of them has released.
+    """
+    allowed_records = await ledger_cache.allowed(access_request)
+    if access_request.only is None or not access_request.only.types:
+        return allowed_records
+    released_ids = {record_id for response in responses for record_id in response.partials}
+    served_epochs = {
+        (record.compartment, record.epoch)
+        for record_id, record in allowed_records.items()
+        if record is not None and record_id in released_ids
+    }
+    return {
+        record_id: record
+        for record_id, record in allowed_records.items()
+        if record is None
+        or record_id in released_ids
+        or (record.compartment, record.epoch) not in served_epochs
+    }
 
 
 async def _decrypt_released(
@@ -781,7 +823,8 @@ async def _decrypt_released(
     withheld = _unreleased_records(access_request, valid_responses, refusals)
     decryption_inputs: list[_DecryptionInput] = []
     for record_id, (record, verdict_index) in allowed_records.items():
-        if not any(record_id in response.partials for response in valid_responses):
+        is_wanted = access_request.wanted_ids is None or record_id in access_request.wanted_ids
+        if not is_wanted or not any(record_id in response.partials for response in valid_responses):
             continue
         key = await ledger_cache.key(record)
         partials = [
@@ -854,7 +897,9 @@ async def _with_writing_basis(
             for record in opened_records
         )
     )
-    bases = await in_parts(bundles, lambda bundle: session.state(writing.WRITTEN, *bundle))
+    bases = await judge_all(
+        session.rpc.states, [functools.partial(_basis_of, bundle=bundle) for bundle in bundles]
+    )
     basis_by_bundle = dict(zip(bundles, bases, strict=True))
     annotated_records = [
         replace(
@@ -875,6 +920,10 @@ async def _with_writing_basis(
     if any(map(standing.lacks_basis, bases)):
         annotated_records = await in_parts(annotated_records, with_inherited_standing)
     return tuple(sorted(annotated_records, key=lambda record: writing.confirmation_rank(record.written)))
+
+
+def _basis_of(state: StateReader, bundle: tuple[bytes, bytes]) -> writing.Written | None:
+    return writing.WRITTEN.get(state, *bundle)
 
 
 def _select_allowed(

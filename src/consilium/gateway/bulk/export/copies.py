@@ -15,6 +15,7 @@ from consilium.client.session import Session
 from consilium.contracts.access import access
 from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.kernel.purposes import covers
+from consilium.contracts.records.records import RECORDS
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core.requester import FhirRequester
@@ -53,7 +54,7 @@ class ExportPolicy:
             covers(read_only_purpose, requester.purpose) for read_only_purpose in READ_ONLY
         )
         self._now_ms = now_ms
-        self._consents_by_decision: dict[tuple[bytes, int], dict[bytes, _ConsentPeriod]] = {}
+        self._consents_by_decision: dict[tuple[bytes, int], list[tuple[access.Verdict, _ConsentPeriod]]] = {}
 
     async def of(self, chart: OpenChart) -> list[ExportableEntry]:
         """Return a chart's exportable entries with its Patient, or an empty list if no record is exportable."""
@@ -76,21 +77,31 @@ class ExportPolicy:
         for entry in entries:
             if entry.decision is None:
                 copies.append(ExportableEntry(entry, entry.recorded_ms))
-            elif self._may_copy_external:
-                consent_period = (await self._load_consented_records(entry.decision)).get(entry.record)
-                if consent_period is not None:
-                    copies.append(
-                        ExportableEntry(
-                            entry, max(entry.recorded_ms, consent_period.granted_ms), consent_period.until_ms
-                        )
-                    )
+            elif self._may_copy_external and (
+                period := await self._consent_period(entry.decision, entry.record)
+            ):
+                copies.append(
+                    ExportableEntry(entry, max(entry.recorded_ms, period.granted_ms), period.until_ms)
+                )
         return copies
 
-    async def _load_consented_records(self, decision: tuple[bytes, int]) -> dict[bytes, _ConsentPeriod]:
-        """Return the consent period of each record that an access decision allowed on the basis of consent."""
-        periods_by_record = self._consents_by_decision.get(decision)
-        if periods_by_record is None:
-            periods_by_record = self._consents_by_decision[decision] = {}
+    async def _consent_period(self, decision: tuple[bytes, int], record_id: bytes) -> _ConsentPeriod | None:
+        """Return the period of the consent under which a decision allowed a record, by its id or its compartment."""
+        consents = await self._load_consents(decision)
+        has_compartments = any(verdict.records is None for verdict, _ in consents)
+        record = await self._session.state(RECORDS, record_id) if has_compartments else None
+        for verdict, period in consents:
+            if record_id in (verdict.records or ()) or (record and access.opens(verdict, record, record_id)):
+                return period
+        return None
+
+    async def _load_consents(
+        self, decision: tuple[bytes, int]
+    ) -> list[tuple[access.Verdict, _ConsentPeriod]]:
+        """Return an access decision's verdicts that rest on a consent, each with that consent's period."""
+        consents = self._consents_by_decision.get(decision)
+        if consents is None:
+            consents = self._consents_by_decision[decision] = []
             transaction_id, operation_index = decision
             stored_decision = await self._session.state(
                 access.DECISIONS, transaction_id, access.operation_bytes(operation_index)
@@ -100,6 +111,5 @@ class ExportPolicy:
                     consent = await self._session.state(CONSENTS, verdict.ground)
                     if consent is not None:
                         until_ms = min(consent.not_after, self._now_ms + COPY_MS)
-                        consent_period = _ConsentPeriod(consent.granted_ms, until_ms)
-                        periods_by_record |= dict.fromkeys(verdict.records or (), consent_period)
-        return periods_by_record
+                        consents.append((verdict, _ConsentPeriod(consent.granted_ms, until_ms)))
+        return consents
