@@ -8,7 +8,7 @@ import io
 import json
 import re
 import zipfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,15 +19,18 @@ from msgspec.structs import replace
 from playwright.async_api import Page, expect
 from typer.testing import CliRunner
 
-from consilium.appkit import DemoSite
+from consilium.appkit import DemoSite, care
+from consilium.appkit.demo_network import DemoPatient
 from consilium.applications.federation import client as federation
 from consilium.applications.federation.formats import description
 from consilium.applications.federation.tests.remote import CHAIN_ID, NETWORK, remote_for
+from consilium.cli.demo.doctor import TODAY
 from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from consilium.client.operations.consent import emergency, treatment
 from consilium.client.operations.network import documents, governance, operators, rules
 from consilium.client.operations.records import writing
+from consilium.database import Database
 from consilium.gateway.oversight.routes import BUILT_IN
 from consilium.gateway.smart.store import Store
 from consilium.ledger.errors import Refused
@@ -447,20 +450,33 @@ async def see_what_was_not_loaded(demo: Demo, visitor: Visitor) -> None:
     await expect(notice).to_contain_text("of 5,000 entries")
 
 
+def cancel_bookings(database: Database, patients: Sequence[DemoPatient]) -> None:
+    with database.write() as transaction:
+        for patient in patients:
+            care.note(transaction, patient.account, TODAY, None, wall_ms())
+
+
 async def test_local_reads_are_flagged_and_an_altered_export_fails(demo: Demo, tmp_path: Path) -> None:
     network, hospital = demo.network, demo.network.institutions[DemoSite.HOSPITAL]
     eve, patients = await hospital.employ(FORMULA), network.patients[2:5]
+    booked_patient = network.patients[1]
+    # The demo books these patients for today, and a booking is a care relationship with all of the hospital's staff.
+    await asyncio.to_thread(cancel_bookings, network.database(DemoSite.HOSPITAL), patients)
     until_ms = await hospital.session.tip_ms() + DAY_MS
     await treatment.attest(hospital.session, patients[0].account, until_ms, witness=patients[0].wallet)
     await demo.wait_level()
-    for one in patients:
-        await hospital.client(FORMULA).request("GET", f"/fhir/Condition?patient={one.account.hex()}")
+    for one in (*patients, booked_patient):
+        # The demo asks for a reason where there is no relationship. A reason does not prevent the flag.
+        reason = "Curiosity" if one in patients[1:] else ""
+        await hospital.client(FORMULA).request(
+            "GET", f"/fhir/Condition?patient={one.account.hex()}", reason=reason
+        )
     found = await network.request(
         "auditor", "GET", f"/apps/audit/accesses?person={eve.wallet.identity.hex()}"
     )
     local = [one for one in found["accesses"] if one["source"] == "local"]
     untreated = {one["patient"] for one in local if "relationship" in one["flags"]}
-    assert (len(local), untreated) == (3, {one.account.hex() for one in patients[1:]})
+    assert (len(local), untreated) == (4, {one.account.hex() for one in patients[1:]})
 
     await hospital.configure("audit", {"charts_min": 1})
     found = await network.request("auditor", "GET", "/apps/audit/accesses?person=eve")
