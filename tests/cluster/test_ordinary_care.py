@@ -22,6 +22,8 @@ from consilium.client.wallet import Wallet
 from consilium.config.portal_address import addresses
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.records.records import RECORDS
+from consilium.database import open_database
+from consilium.gateway.oversight import access_tables
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
@@ -155,6 +157,13 @@ def status_of(resource):
     return resource["status"]
 
 
+def has_stored_accesses(cluster, account):
+    with open_database(cluster.nodes[HOSPITAL].config(), cluster.session(HOSPITAL).wallet) as database:
+        database.prepare(access_tables.SCHEMA)
+        with database.read() as transaction:
+            return any(transaction.rows_of(access_tables.ACCESSES, account))
+
+
 async def enrol_and_claim(cluster, port):
     """Register Ada at the hospital, and let her claim the account and give both institutions the default consent."""
     folder = cluster.nodes[HOSPITAL].path / "patients"
@@ -239,6 +248,8 @@ async def test_a_patient_goes_from_admission_to_her_family_doctor_under_the_defa
             assert letters == {summary_id: DISCHARGE_SUMMARY}
             assert (await family_doctor.get(f"/fhir/DocumentReference/{sensitive_id}")).status in (403, 404)
             await cluster.wait_level()
+            # The gateway fills the auditor's tables before anybody searches.
+            assert await LOCAL_POLL.poll(lambda: asyncio.to_thread(has_stored_accesses, cluster, account))
             for gateway, doctors in ((hospital, (ward_doctor, family_doctor)), (practice, (family_doctor,))):
                 auditor = await gateway.person("Audrey", "audit.auditor")
                 audit = (await auditor.get(f"/apps/audit/accesses?patient={patient}")).json

@@ -26,6 +26,7 @@ from consilium.database import Database, care_relationships
 from consilium.gateway.oversight import access_tables, accesses
 from consilium.gateway.oversight.access_tables import Cursor
 from consilium.gateway.oversight.accesses import Access, Part
+from consilium.gateway.oversight.event_scan import next_event_ms
 from consilium.gateway.oversight.flags import BASELINE_DAYS, is_treating, needs_relationship
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -33,8 +34,6 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 
 INTERVAL_S: Final = 10.0
 BATCH_EVENTS: Final = 1_000
-BATCH_PAUSE_S: Final = 0.05
-"""The background job pauses between batches, so that other writers get the database."""
 REQUEST_BATCHES_MAX: Final = 5
 REQUEST_TIMEOUT_S: Final = 8.0
 """A request spends at most this long on each source, and then reports what is missing."""
@@ -57,8 +56,9 @@ class AccessIndexer:
 
     async def run(self) -> None:
         """Add batches of both sources in turn, until the tables are current."""
-        while not all([await self.add_events(), await self.add_local_reads()]):  # noqa: ASYNC110
-            await asyncio.sleep(BATCH_PAUSE_S)
+        is_current = False
+        while not is_current:
+            is_current = all([await self.add_events(), await self.add_local_reads()])
 
     async def catch_up(self, period: range) -> list[str]:
         """Add a few batches for a request, and return what the tables lack for its period.
@@ -91,8 +91,7 @@ class AccessIndexer:
         if stored.bookmark and bookmark.position < node_rpc.Cursor.parse(stored.bookmark.partition("@")[0]):
             discarded_height = bookmark.position.height
         if bookmark.position < (oldest := await first_position(rpc)):
-            first_events = await rpc.events(oldest, 1)
-            hole_end_ms = first_events[0].event.time_ms if first_events else self.session.clock_ms
+            hole_end_ms = await next_event_ms(rpc, oldest) or self.session.clock_ms
             cursor = replace(cursor, holes=(*cursor.holes, (cursor.time_ms, hole_end_ms)))
             bookmark = bookmark.at(oldest)
         events = await EventCursor(rpc, accesses.EVENT_KINDS, after=bookmark.position).peek(BATCH_EVENTS)

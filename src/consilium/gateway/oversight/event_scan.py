@@ -28,6 +28,11 @@ def first_height(status: Mapping[str, Any]) -> int:
     return base + 1 if base else 0
 
 
+async def next_event_ms(rpc: RpcClient, after: Cursor) -> int | None:
+    """Return the time of the first event after a position, or None if there is none."""
+    return next((event_at.event.time_ms for event_at in await rpc.events(after, 1)), None)
+
+
 async def height_at(rpc: RpcClient, status: Mapping[str, Any], time_ms: int) -> int:
     """Return the lowest height from which all of the node's events are at or after a given time."""
     low, high = first_height(status), int(status["height"]) + 1
