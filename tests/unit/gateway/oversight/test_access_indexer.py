@@ -280,6 +280,7 @@ async def test_a_search_finds_a_reader_by_the_beginning_of_the_id(node, indexer,
         assert (matches.total, matches.flags_total) == (expected_count, expected_count)
 
 
+@pytest.mark.integration
 @pytest.mark.extended
 @pytest.mark.timeout(900)
 async def test_the_auditor_finds_the_last_of_100_000_accesses_in_a_week_with_its_flag(
