@@ -22,6 +22,7 @@ from consilium.config.sections import HISTORY_FILE, PORTS_FILE, SECTIONS
 from consilium.database import layout
 from consilium.ledger.errors import Refused
 from consilium.node.backup import workspace
+from consilium.node.backup.baseline import Baseline
 from consilium.node.backup.keys import RECOVERY_PREFIX
 from consilium.node.backup.owners import Owners
 from consilium.node.backup.packs import PackReader, PackWriter
@@ -30,8 +31,11 @@ from consilium.node.membership import recovery_approvals
 from consilium.node.recovery import requests as recovery_requests, state as recovery_state
 from consilium.node.stores import backup, backup_format, disk
 from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
 
 CHUNK_BYTES: Final = 1024 * 1024
+SETTLED_MS: Final = 5_000
+"""The age from which a file's timestamps reveal the next change, even on a file system with coarse timestamps."""
 EXTERNAL_FOLDER: Final = "external"
 """The name of the folder that holds the configured files from outside the node's folder, in a backup and after a
 restore.
@@ -65,7 +69,7 @@ _NOT_IN_DATA: Final = (
 )
 
 
-def save_files(writer: PackWriter, config: Config, owners: Owners) -> None:
+def save_files(writer: PackWriter, config: Config, owners: Owners, baseline: Baseline) -> None:
     """Add the node's files to a backup. A file that is named after a patient is encrypted with that patient's key."""
     folder, data_dir = config.folder, config.data_dir
     stores = [data_dir, folder / layout.FOLDER, *(data_dir / name for name in disk.FOLDERS)]
@@ -85,21 +89,35 @@ def save_files(writer: PackWriter, config: Config, owners: Owners) -> None:
     paths_by_name |= {
         Path(EXTERNAL_FOLDER, key): path for key, path in external_files(config).items() if path.is_file()
     }
+    earlier_statuses, baseline.files = baseline.files, {}
+
+    def save(name: Path, path: Path) -> None:
+        status = _settled_status(path)
+        is_kept = (
+            status is not None and earlier_statuses.get(name) == status and _keep_file(writer, name, status)
+        )
+        if not is_kept:
+            _save_file(writer, config, name, path, owners)
+        if status is not None and (is_kept or _settled_status(path) == status):
+            baseline.files[name] = status
+
     # A restore reads the first section before it has the patients' keys, and the second one afterwards.
     writer.begin(Section.FOLDER)
+    writer.release(b"", is_prefix=True)
     for name, path in paths_by_name.items():
         if _patient_of(path, owners) is None:
-            _save_file(writer, config, name, path, owners)
+            save(name, path)
     writer.begin(Section.DATA)
+    writer.release(b"", is_prefix=True)
     for name, path in paths_by_name.items():
         if _patient_of(path, owners) is not None:
-            _save_file(writer, config, "folder" / name, path, owners)
+            save("folder" / name, path)
     for path in (
         _walk(data_dir, visited_folders, set(excluded_paths))
         if data_dir.resolve() != folder.resolve()
         else ()
     ):
-        _save_file(writer, config, "data" / path.relative_to(data_dir), path, owners)
+        save("data" / path.relative_to(data_dir), path)
 
 
 def external_files(config: Config) -> dict[str, Path]:
@@ -166,19 +184,55 @@ def _patient_of(path: Path, owners: Owners) -> bytes | None:
     return bytes.fromhex(match[1]) if match and owners.is_patient(bytes.fromhex(match[1])) else None
 
 
+def _settled_status(path: Path) -> tuple[int, ...] | None:
+    """Return a file's mode, size, identity and times, or None if its contents could change without changing them."""
+    try:
+        status = path.stat()
+        has_write_ahead_log = Path(f"{path.resolve()}-wal").exists()
+    except OSError:
+        return None  # Reading the file reports the error.
+    if has_write_ahead_log or status.st_ctime_ns // 1_000_000 > wall_ms() - SETTLED_MS:
+        return None
+    return (
+        status.st_mode,
+        status.st_size,
+        status.st_dev,
+        status.st_ino,
+        status.st_mtime_ns,
+        status.st_ctime_ns,
+    )
+
+
+def _keep_file(writer: PackWriter, relative_path: Path, status: tuple[int, ...]) -> bool:
+    """Keep the chunks of an unchanged file without reading it. Return False if the last backup lacks one of them."""
+    mode, size = _saved_mode(status[0]), status[1]
+    names = [_chunk_name(writer, relative_path, mode, offset) for offset in range(0, size or 1, CHUNK_BYTES)]
+    if all(writer.keep(name, None) for name in names):
+        return True
+    for name in names:
+        writer.release(name)
+    return False
+
+
+def _saved_mode(mode: int) -> int:
+    """A file that only its group shares with the owner becomes private, because the group may not exist later."""
+    return mode & (0o755 if mode & 0o004 else 0o700) | 0o600
+
+
+def _chunk_name(writer: PackWriter, relative_path: Path, mode: int, offset: int) -> bytes:
+    return writer.fingerprint(msgspec.msgpack.encode((os.fsencode(relative_path), mode, offset)))
+
+
 def _save_file(writer: PackWriter, config: Config, relative_path: Path, path: Path, owners: Owners) -> None:
     patient_id, patient_key = _patient_of(path, owners), None
     try:
-        # A file that only its group shares with the owner becomes private, because the group may not exist later.
-        mode = path.stat().st_mode
-        mode = mode & (0o755 if mode & 0o004 else 0o700) | 0o600
+        mode = _saved_mode(path.stat().st_mode)
         with _open_consistent(path, workspace.workspace(config) / "copy") as file:
             offset = 0
             while (content := file.read(CHUNK_BYTES)) or not offset:
                 if not offset and content.startswith((backup_format.MAGIC, RECOVERY_PREFIX.encode())):
                     return  # An older backup would preserve erased data, and the recovery key belongs offline.
-                chunk_id = msgspec.msgpack.encode((os.fsencode(relative_path), mode, offset))
-                if not writer.keep(writer.fingerprint(chunk_id), content):
+                if not writer.keep(_chunk_name(writer, relative_path, mode, offset), content):
                     if (
                         patient_id is not None
                         and (patient_key := patient_key or owners.of_file(patient_id)) is None

@@ -12,8 +12,8 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import cache, lru_cache
-from itertools import groupby
+from functools import cache
+from itertools import chain, groupby
 from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -32,18 +32,18 @@ from consilium.database.keys import (
 from consilium.database.schema import ERASURES, PATIENT, WRITTEN_ROWS
 from consilium.database.store_keys import store_of
 from consilium.ledger.errors import Refused
+from consilium.node.backup.baseline import BackupMemory
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
 from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode, open_repository
 from consilium.node.backup.staff_list import FILES, StaffListCopy
-from consilium.node.backup.tables import convert_row, key_of_rows
+from consilium.node.backup.tables import convert_row, growing_caches, has_key, key_of_rows, select_row
 from consilium.node.backup.workspace import journal_lock
 from consilium.runtime.clock import wall_ms
 
 SEGMENT_CHANGES_MAX: Final = 2_000
 KEYS_PER_QUERY: Final = 500
 SMALL_VALUE_BYTES_MAX: Final = 16 * 1024
-CACHED_STATEMENTS_MAX: Final = 1_024
 TRIGGER_CHECK_EVERY_MS: Final = 5_000
 """How often the shipper of an idle database checks that no migration has dropped a trigger."""
 COUNTS_EVERY_MS: Final = 5_000
@@ -102,13 +102,16 @@ class Shipper:
         database: Database,
         schemas: Sequence[StoreSchema],
         clock: Callable[[], int],
+        memory: BackupMemory | None = None,
     ) -> None:
+        self._memory = memory or BackupMemory()
         for schema in schemas:
             database.prepare(schema)
         repository.require_owner(database.keys.database_id)
         self._repository, self._database, self._clock = repository, database, clock
         self._head = Head(0, 0)
         self._tables = journal.journaled_tables(schemas)
+        self._caches = growing_caches(schemas)
         self._versions = journal.journaled_versions(schemas)
         self._triggers_checked_ms: int | None = None
         self._staff_list = StaffListCopy(database, database.folder) if FILES.name in self._tables else None
@@ -143,7 +146,31 @@ class Shipper:
                     self._write_head(Head(segment_number, time_ms, row_counts))
                 if has_changes:
                     self._acknowledge(change_markers, segment_number, is_partial=is_partial)
+                    self._memory.note_segment(
+                        segment_number,
+                        ((marker.source, marker.row_key) for marker in change_markers),
+                        follows_gap=position.has_gap,
+                    )
         return segment_number
+
+    def record_caches(self) -> None:
+        """Create the caches' missing triggers. Their absence is a gap for the next backup, but not for the journal."""
+        with self._database.read() as snapshot:
+            if journal.is_recording(snapshot, self._caches):
+                return
+        self._memory.note_gap()
+        with self._database.write() as transaction:
+            journal.create_triggers(transaction, self._caches)
+
+    def note_waiting_rows(self, snapshot: DatabaseTransaction) -> None:
+        """Record the rows of a backup's snapshot that have changed but are not shipped yet."""
+        position = snapshot.execute(POSITION.select()).one()
+        has_gap = position.has_gap or not journal.is_recording(
+            snapshot, [*self._tables.values(), *self._caches]
+        )
+        for page in chain([()], snapshot.pages(CHANGES)):
+            markers = ((marker.source, marker.row_key) for marker in page)
+            self._memory.note_rows(position.segment, markers, has_gap=has_gap)
 
     def _last_segment_if_idle(self) -> int | None:
         """Return the number of the last segment if nothing is due. This is all that an idle node runs."""
@@ -188,7 +215,7 @@ class Shipper:
         segment_bytes = 0
         for source, group in (item for page in pages for item in groupby(page, lambda marker: marker.source)):
             markers = list(group)
-            # A table is unknown if its application has been removed. The next backup includes it.
+            # A table is unknown if it is a cache, or if its application has been removed. The next backup includes it.
             table = self._tables.get(source)
             table_changes = (
                 [None] * len(markers) if table is None else _read_changes(snapshot, table, markers)
@@ -293,25 +320,16 @@ def _read_changes(
             yield table.name, small_rows[key], True
             continue
         parameters = {f"key_{position}": value for position, value in enumerate(key)}
-        found_row = snapshot.execute(_select_row(table), parameters).first()
+        found_row = snapshot.execute(select_row(table), parameters).first()
         if found_row is None:
             yield table.name, dict(zip(key_names, key, strict=True)), False
         else:
             yield table.name, found_row._asdict(), True
 
 
-def _has_key(table: sa.Table) -> list[sa.ColumnElement[bool]]:
-    return [column == sa.bindparam(f"key_{position}") for position, column in enumerate(table.primary_key)]
-
-
 def _key_parameters(table: sa.Table, values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the parameters with which the conditions of `_has_key` select a row."""
+    """Return the parameters with which the conditions of `has_key` select a row."""
     return {f"key_{position}": values[column.name] for position, column in enumerate(table.primary_key)}
-
-
-@lru_cache(CACHED_STATEMENTS_MAX)
-def _select_row(table: sa.Table) -> sa.Select[Any]:
-    return table.select().where(*_has_key(table))
 
 
 def written_rows(transaction: DatabaseTransaction) -> dict[str, int]:
@@ -336,7 +354,9 @@ def stop_recording(database: Database, schemas: Sequence[StoreSchema]) -> None:
     """Remove the triggers and the waiting changes, after the operator has turned backups off."""
     database.prepare(journal.SCHEMA)
     with database.write() as transaction:
-        journal.drop_triggers(transaction, journal.journaled_tables(schemas).values())
+        journal.drop_triggers(
+            transaction, [*journal.journaled_tables(schemas).values(), *growing_caches(schemas)]
+        )
         transaction.execute(CHANGES.delete())
         transaction.execute(POSITION.delete())
 
@@ -466,14 +486,14 @@ def _apply(
         rows = [(change, convert_row(table, change[1].items())) for change in changes_by_key.values()]
         # All deletions come first, because a value of a unique column may have moved to another row.
         transaction.execute(
-            table.delete().where(*_has_key(table)), [_key_parameters(table, row) for _, row in rows]
+            table.delete().where(*has_key(table)), [_key_parameters(table, row) for _, row in rows]
         )
         new_rows = [(change, row) for change, row in rows if change[2]]
         if transaction.insert_new(table, [row for _, row in new_rows]) != len(new_rows):
             conflicting_changes += [
                 change
                 for change, row in new_rows
-                if transaction.execute(_select_row(table), _key_parameters(table, row)).first() is None
+                if transaction.execute(select_row(table), _key_parameters(table, row)).first() is None
             ]
     return conflicting_changes
 

@@ -1,13 +1,14 @@
 """Save and restore the backup target's copy of the key store.
 
-Each backup replaces this copy. All backups depend on it, so each part is stored twice. Once no object below `keys/`
-contains a destroyed key, no backup can decrypt that patient's items.
+A backup replaces this copy if a key has been created or destroyed. All backups depend on it, so each part is stored
+twice. Once no object below `keys/` contains a destroyed key, no backup can decrypt that patient's items.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import count
 from typing import Any, Final, TypeAlias
 
@@ -17,6 +18,7 @@ import sqlalchemy as sa
 from consilium.database.backends import Backend
 from consilium.database.keys import DATABASE_KEY, METADATA, PATIENT_KEYS, KeyStore
 from consilium.ledger.errors import Refused
+from consilium.node.backup.baseline import Baseline
 from consilium.node.backup.packs import Progress
 from consilium.node.backup.repository import KEYS, Repository
 
@@ -46,6 +48,31 @@ class KeyPart(msgspec.Struct, frozen=True):
 def journal_keys_name(segment_number: int) -> str:
     """Return the name of the object with a journal segment's keys."""
     return f"{KEYS}/journal-{segment_number:012d}"
+
+
+def update_key_store(
+    repository: Repository,
+    key_store: KeyStore,
+    last_segment: int,
+    progress: Progress,
+    baseline: Baseline,
+    damaged: Collection[str],
+) -> int:
+    """Return the number of a current copy of the key store, and write one unless the last backup's copy is current."""
+    digest = _digest_of(key_store)
+    earlier_digest, copy_number, names = baseline.key_store
+    if (
+        digest != earlier_digest
+        or key_store.destroyed()
+        or names != _names_of_copies(repository)
+        or any(name in damaged for name in names)
+    ):
+        copy_number = save_key_store(repository, key_store, last_segment, progress)
+        names = [
+            name for name in _names_of_copies(repository) if name.startswith(f"{KEYS}/{copy_number:08d}-")
+        ]
+        baseline.key_store = digest, copy_number, names
+    return copy_number
 
 
 def save_key_store(repository: Repository, key_store: KeyStore, last_segment: int, progress: Progress) -> int:
@@ -166,6 +193,23 @@ def load_keys(repository: Repository, key_backend: Backend, part: KeyPart) -> No
                     ),
                     rows,
                 )
+
+
+def _digest_of(key_store: KeyStore) -> bytes:
+    """Hash the ids of all keys. An id is random, and its key never changes."""
+    query = sa.select(PATIENT_KEYS.c.id).order_by(PATIENT_KEYS.c.id).limit(KEYS_PER_PART)
+    with key_store.backend.connection() as connection:
+        hasher = hashlib.sha256(b"".join(connection.execute(sa.select(DATABASE_KEY.c.wrapped)).scalars()))
+    key_ids = [b""]
+    while key_ids:
+        with key_store.backend.connection() as connection:
+            key_ids = list(connection.execute(query.where(PATIENT_KEYS.c.id > key_ids[-1])).scalars())
+        hasher.update(b"".join(key_ids))
+    return hasher.digest()
+
+
+def _names_of_copies(repository: Repository) -> list[str]:
+    return [name for name in repository.target.names(KEYS) if _PART_NAME.fullmatch(name)]
 
 
 def _copies(repository: Repository) -> dict[int, int]:

@@ -6,7 +6,7 @@ anchored yet, each get a key of their own, which the first backup after their de
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import sqlalchemy as sa
@@ -85,16 +85,25 @@ class Owners:
         """Return the key for a file about a patient."""
         return self._of_patient(patient, lambda: tombstones.patient_erased(self._state, patient))
 
-    def destroy_unused_keys(self) -> None:
-        """Destroy the per-item keys of the items that have been deleted."""
+    def destroy_unused_keys(self, changed_items: Iterable[bytes] | None = None) -> None:
+        """Destroy the per-item keys of the items that have been deleted. Check only `changed_items`, if given."""
+
+        def is_deleted(item: bytes) -> bool:
+            return (self._shares if item.startswith(schema.SHARE) else self._vault).get(item) is None
+
         with self._database.read() as transaction:
-            deleted_row_keys = [
-                row.item
-                for page in transaction.pages(ITEM_KEYS)
-                for row in page
-                if (self._shares if row.item.startswith(schema.SHARE) else self._vault).get(row.item) is None
-            ]
-        for row_key in deleted_row_keys:
+            if changed_items is None:
+                deleted_row_keys = {
+                    row.item for page in transaction.pages(ITEM_KEYS) for row in page if is_deleted(row.item)
+                }
+            else:
+                query = ITEM_KEYS.select().where(ITEM_KEYS.c.item == sa.bindparam("row_key"))
+                deleted_row_keys = {
+                    item
+                    for item in filter(is_deleted, changed_items)
+                    if transaction.execute(query, {"row_key": item}).first() is not None
+                }
+        for row_key in sorted(deleted_row_keys):
             self._database.keys.destroy(self._item_ref(row_key))
             with self._database.write() as transaction:
                 transaction.execute(ITEM_KEYS.delete().where(ITEM_KEYS.c.item == row_key))

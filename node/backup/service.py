@@ -1,6 +1,6 @@
 """Take backups on request, and upload the change journal. The node does this because only it can read its open stores.
 
-    POST /backups           take a backup
+    POST /backups           take a backup; with `?compare=all`, compare everything
     POST /backups/verify    verify the backups
     POST /backups/missing   list the records and the work that a restore has not brought back
 
@@ -28,6 +28,7 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
 from consilium.config.sections import BackupSection
 from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.node.backup.baseline import BackupMemory
 from consilium.node.backup.upgrade import upgrade_warning
 from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
 from consilium.node.stores.disk import Stores
@@ -70,6 +71,7 @@ class BackupService:
         self._chain, self._holds_share = chain, holds_share
         self._config, self._stores, self._database = config, stores, database
         self._is_current: Callable[[], bool] = lambda: False
+        self._memory = BackupMemory()
         self._verified_ms = 0
         self._covered_ms: int | None = None
         self._missing_keys_warning = ""
@@ -84,7 +86,7 @@ class BackupService:
     def routes(self) -> tuple[Route, ...]:
         """The routes to add to the RPC server."""
         return (
-            Route("POST", CREATE_PATH, partial(self._respond, self._create)),
+            Route("POST", CREATE_PATH, self._respond_with_backup),
             Route("POST", VERIFY_PATH, partial(self._respond, self._verify)),
             Route("POST", MISSING_PATH, partial(self._respond, self._list_missing)),
         )
@@ -205,7 +207,7 @@ class BackupService:
         from consilium.node.backup.repository import open_repository
 
         repository = stack.enter_context(open_repository(config))
-        return Shipper(repository, self._open_database(), plugins.schemas(), wall_ms)
+        return Shipper(repository, self._open_database(), plugins.schemas(), wall_ms, self._memory)
 
     def _turn_off(self) -> None:
         """Remove the journal's triggers if backups were configured before."""
@@ -228,10 +230,22 @@ class BackupService:
         self._upgrade_warning = upgrade_warning(self._config)
         self._unconfigured_warning = backup_status.not_configured(self._config, wall_ms())
 
-    def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
+    def _create(
+        self, config: Config, progress: Callable[[int], None], *, compares_all: bool = False
+    ) -> dict[str, Any]:
         from consilium.node.backup.create import create_backup
 
-        report = create_backup(config, self._open_database(), self._stores, wall_ms, progress)
+        report = create_backup(
+            config,
+            self._open_database(),
+            self._stores,
+            wall_ms,
+            progress,
+            self._memory,
+            compares_all=compares_all,
+        )
+        if report["warning"]:
+            _log.warning("backup.old_versions_kept", reason=report["warning"])
         self._read_status()
         _log.info("backup.created", backup=report["backup"], bytes=report["bytes_written"])
         return report
@@ -264,6 +278,11 @@ class BackupService:
         state = NewestState(self._stores.chain)
         missing_records = list_missing(self._stores, state, wallet.identity, self._holds_share, progress)
         return missing_records | list_losses(self._open_database(), state)
+
+    async def _respond_with_backup(self, request: web.Request) -> web.StreamResponse:
+        return await self._respond(
+            partial(self._create, compares_all=request.query.get("compare") == "all"), request
+        )
 
     async def _respond(
         self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], request: web.Request

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -17,18 +18,23 @@ import sqlalchemy as sa
 from sqlalchemy.engine.interfaces import ReflectedColumn, ReflectedIndex, ReflectedUniqueConstraint
 
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, catalog
+from consilium.database.journal import journaled_tables, primary_key_of
 from consilium.database.keys import Key
 from consilium.database.schema import COMMITS_TABLE, PATIENT, STORES
 from consilium.database.store_keys import store_of
 from consilium.ledger.errors import Refused
+from consilium.node.backup.baseline import Baseline, ChangedKeys, in_groups
 from consilium.node.backup.packs import PackReader, PackWriter
 from consilium.node.backup.repository import Section, encode
 
 CACHED_KEYS_MAX: Final = 4_096
+CACHED_STATEMENTS_MAX: Final = 1_024
 
 Row: TypeAlias = tuple[str, list[Any]]
 """A table's name, and the values of one row in the order of its columns."""
 
+_UNTRACKED: Final = b"untracked"
+"""The prefix of the items of tables whose changes are not recorded, and which every backup therefore compares."""
 _NATIVE_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Float, sa.JSON)
 _LITERAL: Final = re.compile(r"(-?[0-9.]+|'[^']*'|true|false)(::[a-z ]+)?")
 _SQLITE_STATEMENTS: Final = """
@@ -77,20 +83,68 @@ _sqlite_definitions: Final[dict[str, tuple[object, TableDefinition]]] = {}
 
 
 def save_tables(
-    writer: PackWriter, snapshot: DatabaseTransaction, schemas: Sequence[StoreSchema]
+    writer: PackWriter,
+    snapshot: DatabaseTransaction,
+    schemas: Sequence[StoreSchema],
+    changed: ChangedKeys,
+    baseline: Baseline,
 ) -> list[StoreDefinition]:
-    """Add the rows of all stores in the database, and return the stores' definitions."""
+    """Add the rows of all stores in the database or their changes, and return the stores' definitions."""
     writer.begin(Section.DATABASE)
-    stores = []
     stored_tables = _stored_tables(snapshot, schemas)
     definitions = _define_all(snapshot.connection, [table for _, tables in stored_tables for table in tables])
-    for store, tables in stored_tables:
-        store_definitions = [definitions[table.name] for table in tables]
-        stores.append(StoreDefinition(store.name, store.version, store.written_by, store_definitions))
-        for table in tables:
-            if table.info.get("backed_up", True) and _has_rows(snapshot.connection, table):
-                _save_rows(writer, snapshot, table, store.version)
+    stores = [
+        StoreDefinition(
+            store.name, store.version, store.written_by, [definitions[table.name] for table in tables]
+        )
+        for store, tables in stored_tables
+    ]
+    versions = {
+        table: store.version
+        for store, tables in stored_tables
+        for table in tables
+        if table.info.get("backed_up", True)
+    }
+    tracked = {
+        table.name: table
+        for table in (*journaled_tables(schemas).values(), *growing_caches(schemas))
+        if _has_exact_key(table)
+    }
+    if baseline.tables != (stores, {*tracked}):
+        changed = None
+    baseline.tables = stores, {*tracked}
+    writer.release(b"" if changed is None else _UNTRACKED, is_prefix=True)
+    for table, version in versions.items():
+        prefix = b"" if table.name in tracked else _UNTRACKED
+        if (changed is None or prefix) and _has_rows(snapshot.connection, table):
+            _save_rows(writer, snapshot, table, version, chain.from_iterable(snapshot.pages(table)), prefix)
+    for markers in in_groups(changed or ()):
+        row_keys_by_table: dict[str, list[str]] = defaultdict(list)
+        for marker in markers:
+            row_key, _, table_name = marker.decode().partition(" ")
+            row_keys_by_table[table_name].append(row_key)
+        for table_name, row_keys in row_keys_by_table.items():
+            if table_name in tracked and (table := tracked[table_name]) in versions:
+                rows = _released_rows(writer, snapshot, table, row_keys)
+                _save_rows(writer, snapshot, table, versions[table], rows, b"")
+        writer.settle()
     return stores
+
+
+def growing_caches(schemas: Sequence[StoreSchema]) -> list[sa.Table]:
+    """Return the caches that grow with patients or with time, such as the auditor's tables.
+
+    The journal does not ship their rows, but its triggers note their changes for the next backup.
+    """
+    return [
+        table
+        for schema in schemas
+        for table in schema.tables
+        if table.info.get("cache")
+        and not table.info.get("journaled")
+        and (PATIENT in table.c or getattr(table.info.get("unowned"), "days", None))
+        and _has_exact_key(table)
+    ]
 
 
 def create_tables(
@@ -158,7 +212,45 @@ def _has_rows(connection: sa.Connection, table: sa.Table) -> bool:
     return connection.exec_driver_sql(f"SELECT 1 FROM {name} LIMIT 1").first() is not None
 
 
-def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Table, version: int) -> None:
+def _has_exact_key(table: sa.Table) -> bool:
+    """Return whether `primary_key_of` returns exactly the values that a query of the table returns."""
+    return all(column.type.python_type in (bytes, str, int, bool) for column in table.primary_key)
+
+
+def _item_name(writer: PackWriter, table: sa.Table, primary_key: list[Any]) -> bytes:
+    return writer.fingerprint(encode((table.name, primary_key)))
+
+
+def _released_rows(
+    writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Table, row_keys: Iterable[str]
+) -> Iterator[sa.Row[Any]]:
+    """Release the items of changed rows, and yield the rows that still exist."""
+    for row_key in row_keys:
+        primary_key = primary_key_of(table, row_key)
+        writer.release(_item_name(writer, table, primary_key))
+        parameters = {f"key_{position}": value for position, value in enumerate(primary_key)}
+        yield from snapshot.execute(select_row(table), parameters).all()
+
+
+def has_key(table: sa.Table) -> list[sa.ColumnElement[bool]]:
+    """Return the conditions that compare the primary key with the parameters `key_0`, `key_1` and so on."""
+    return [column == sa.bindparam(f"key_{position}") for position, column in enumerate(table.primary_key)]
+
+
+@lru_cache(CACHED_STATEMENTS_MAX)
+def select_row(table: sa.Table) -> sa.Select[Any]:
+    """Return the query for the row that `has_key` selects."""
+    return table.select().where(*has_key(table))
+
+
+def _save_rows(
+    writer: PackWriter,
+    snapshot: DatabaseTransaction,
+    table: sa.Table,
+    version: int,
+    rows: Iterable[sa.Row[Any]],
+    name_prefix: bytes,
+) -> None:
     @lru_cache(CACHED_KEYS_MAX)
     def key_of(patient: PatientRef) -> Key | None:
         return key_of_rows(snapshot.database, table, patient)
@@ -167,17 +259,16 @@ def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Tabl
     if store_of(table):  # An earlier release saved the same row under the patient's own key.
         layout += b"store key"
     key_positions = [table.c.keys().index(column.name) for column in table.primary_key]
-    for page in snapshot.pages(table):
-        for row in page:
-            values = list(row)
-            encoded_row_key = encode((table.name, [values[position] for position in key_positions]))
-            if writer.keep(writer.fingerprint(encoded_row_key), layout + encode(values)):
-                continue
-            patient = row._mapping.get(PATIENT)
-            if not isinstance(patient, bytes):
-                writer.add((table.name, values))
-            elif (key := key_of(PatientRef(patient))) is not None:
-                writer.add((table.name, values), key)
+    for row in rows:
+        values = list(row)
+        name = name_prefix + _item_name(writer, table, [values[position] for position in key_positions])
+        if writer.keep(name, layout + encode(values)):
+            continue
+        patient = row._mapping.get(PATIENT)
+        if not isinstance(patient, bytes):
+            writer.add((table.name, values))
+        elif (key := key_of(PatientRef(patient))) is not None:
+            writer.add((table.name, values), key)
 
 
 def _stored_tables(

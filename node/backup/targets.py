@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
@@ -34,6 +34,9 @@ class Target(Protocol):
 
     def delete(self, names: Sequence[str], *, shred: bool = False) -> None:
         """Delete objects. With `shred`, also destroy their contents and earlier versions."""
+
+    def delete_old_versions(self, prefix: str, spared: Collection[str] = ()) -> None:
+        """Delete what a versioned bucket keeps of the replaced and deleted objects with a prefix, except `spared`."""
 
     def close(self) -> None:
         """Release the target, and cancel pending requests."""
@@ -100,6 +103,9 @@ class FolderTarget:
             for parent in {path.parent for path in paths}:
                 files.sync_folder(parent)
 
+    def delete_old_versions(self, prefix: str, spared: Collection[str] = ()) -> None:
+        """Do nothing, because a folder has no versions."""
+
     def close(self) -> None:
         """Do nothing, because no file stays open."""
 
@@ -130,6 +136,10 @@ class BucketTarget:
         with _translate_errors(self):
             for refusal in (self._bucket.purge if shred else self._bucket.delete)(names).values():
                 raise refusal
+
+    def delete_old_versions(self, prefix: str, spared: Collection[str] = ()) -> None:
+        with _translate_errors(self):
+            self._bucket.delete_old_versions(prefix, spared)
 
     def close(self) -> None:
         self._bucket.close()

@@ -25,6 +25,7 @@ from consilium.ledger.execution import Outcome, execute_genesis
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_block, genesis_from_json
 from consilium.ledger.state import MemoryState
 from consilium.node.stores import verify
+from consilium.node.stores.change_log import RecordedStore
 from consilium.node.stores.migration import Progress, migrate
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime import disk_errors
@@ -175,7 +176,7 @@ def open_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
     stack.callback(shares.close)
     promises = PromiseStore(folder / PROMISE_FOLDER, owner)
     stack.callback(promises.close)
-    return Stores(chain, promises, vault, shares)
+    return Stores(RecordedStore(chain), promises, RecordedStore(vault), RecordedStore(shares))
 
 
 def own_buffer_bytes(bytes_max: int, owner_id: bytes) -> int:

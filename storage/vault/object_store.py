@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from consilium.ledger.errors import Refused
@@ -23,6 +23,8 @@ COMPLETE_TIMEOUT_S: Final = 300.0
 """The timeout for completing a multipart upload. Some stores copy all parts before they respond."""
 CONCURRENT_MAX: Final = 8
 """The number of concurrent uploads or deletions per call."""
+OLD_VERSIONS_MAX: Final = 1_000
+"""The number of old versions from which a listing stops, so that they are deleted before it continues."""
 PURGE_ROUNDS_MAX: Final = 3
 PARTIAL_CONTENT: Final = 206
 UNSUPPORTED: Final = frozenset({"NotImplemented", "MethodNotAllowed", "501", "405"})
@@ -163,6 +165,39 @@ class Bucket:
         Return the errors by name.
         """
         return self._run_concurrently(self._purge, names)
+
+    def delete_old_versions(self, prefix: str, spared: Collection[str] = ()) -> None:
+        """Delete the noncurrent versions and the delete markers of the objects with a prefix, except `spared`.
+
+        It deletes the markers last, and stops at the first error, so that no deleted object reappears.
+        """
+        markers = {"KeyMarker": "NextKeyMarker", "VersionIdMarker": "NextVersionIdMarker"}
+
+        async def list_old(field_name: str) -> dict[str, str]:
+            names_by_version: dict[str, str] = {}
+            async for page in self._pages("list_object_versions", prefix, markers, none_for=UNSUPPORTED):
+                for version in page.get(field_name, []):
+                    name = version["Key"].removeprefix(self._address.prefix)
+                    if name not in spared and (field_name != "Versions" or version.get("IsLatest") is False):
+                        names_by_version[f"{version['VersionId']} {name}"] = name
+                if len(names_by_version) >= OLD_VERSIONS_MAX:
+                    break
+            return names_by_version
+
+        async def delete(version_and_name: str) -> None:
+            name = old_versions[version_and_name]
+            await self._delete_version(name, version_and_name.removesuffix(f" {name}"))
+
+        for field_name in ("Versions", "DeleteMarkers"):
+            deleted_versions: dict[str, str] = {}
+            while old_versions := self._client.wait(list_old(field_name)):
+                if not old_versions.keys().isdisjoint(deleted_versions):
+                    raise Refused("vault.unavailable", f"the store keeps deleted versions of {prefix}")
+                for refusal in self._run_concurrently(delete, list(old_versions)).values():
+                    raise refusal
+                deleted_versions = old_versions
+                if len(old_versions) < OLD_VERSIONS_MAX:
+                    break
 
     async def _purge(self, object_name: str) -> None:
         await self._delete(object_name)

@@ -93,7 +93,9 @@ def init(
 def create(
     report: Report,
     node: NodeArgument,
-    then_verify: Annotated[bool, option("--verify", "Verify all backups afterwards.")] = False,
+    then_verify: Annotated[
+        bool, option("--verify", "Compare all data, and verify all backups afterwards.")
+    ] = False,
     node_token: NodeToken = None,
 ) -> Answer:
     """Back up a running or stopped institution. Only changed data is written.
@@ -103,15 +105,18 @@ def create(
     """
     from consilium.node.backup.service import CREATE_PATH
 
+    path = f"{CREATE_PATH}?compare=all" if then_verify else CREATE_PATH
     with report.progress("items") as progress:
         backup_result = _create_if_stopped(node, lambda item_count: progress(item_count, 0)) or asyncio.run(
-            _run_on_node(node, node_token, CREATE_PATH, lambda item_count: progress(item_count, 0))
+            _run_on_node(node, node_token, path, lambda item_count: progress(item_count, 0))
         )
     summary_text = (
         f"Backup {backup_result['backup']} is complete at height {backup_result['height']}. "
         f"It wrote {backup_result['items_written']} of "
         f"{plural(backup_result['items'], 'item')} ({plural(backup_result['bytes_written'], 'byte')})."
     )
+    if backup_result.get("warning"):
+        summary_text += f"\n{backup_result['warning']}"
     if not then_verify:
         return Answer(backup_result, summary_text)
     report.stands(backup_result, lambda console: console.print(summary_text))
@@ -202,7 +207,8 @@ def delete(
     """Delete a backup before it expires, for example because it is damaged."""
     from consilium.node.backup.create import delete_backup
 
-    delete_backup(node_config(folder), backup)
+    if warning := delete_backup(node_config(folder), backup):
+        return Answer({"deleted": backup, "warning": warning}, f"Backup {backup} has been deleted. {warning}")
     return Answer({"deleted": backup}, f"Backup {backup} has been deleted.")
 
 

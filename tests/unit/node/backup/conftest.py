@@ -1,7 +1,9 @@
 """A stopped institution with a store of notes, whose backups the tests take in this process."""
 
 import shutil
-from contextlib import ExitStack
+import tempfile
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 import sqlalchemy as sa
@@ -20,6 +22,7 @@ from consilium.database import (
 )
 from consilium.database.schema import CORE
 from consilium.node.backup import create, owners, restore
+from consilium.node.backup.baseline import BackupMemory
 from consilium.node.backup.journal import Shipper
 from consilium.node.backup.keys import load_recovery_key
 from consilium.node.backup.repository import Repository, open_repository
@@ -52,6 +55,12 @@ def ward_schema():
         sa.Column("since", sa.Date, index=True),
         journaled=True,
     )
+    schema.table(
+        "visits",
+        sa.Column("number", sa.BigInteger, primary_key=True),
+        patient_column(),
+        cache="The ward derives them from the ledger.",
+    )
     schema.table("tokens", sa.Column("token", sa.Text, primary_key=True), backed_up=False)
 
     @schema.after_restore
@@ -81,6 +90,7 @@ class Institution:
 
     def open(self):
         config = self.config
+        self.memory = BackupMemory()
         owner = promise_owner(disk.read_genesis(config).chain_id, load_node_key(config.key_path).public)
         self.stores = disk.open_stores(config, owner, self.stack)
         self.database = self.stack.enter_context(open_database(config, open_wallet(config)))
@@ -119,15 +129,17 @@ class Institution:
         with self.database.read() as transaction:
             return sorted(transaction.unpack(row[-1], str) for row in self.rows(table))
 
-    def back_up(self, progress=lambda done: None):
-        return create.create_backup(self.config, self.database, self.stores, lambda: self.now_ms, progress)
+    def back_up(self, progress=lambda done: None, **options):
+        return create.create_backup(
+            self.config, self.database, self.stores, lambda: self.now_ms, progress, self.memory, **options
+        )
 
     def verify(self, recovery=None):
         return verify_backups(self.config, lambda done: None, recovery)
 
     def ship(self):
         with open_repository(self.config) as repository:
-            return Shipper(repository, self.database, self.schemas, lambda: self.now_ms).ship()
+            return Shipper(repository, self.database, self.schemas, lambda: self.now_ms, self.memory).ship()
 
     def destroy(self):
         self.section = self.config.backup
@@ -152,6 +164,23 @@ class Institution:
 @pytest.fixture(scope="session")
 def template(tmp_path_factory):
     return cluster.create_cluster(tmp_path_factory.mktemp("backup") / "cluster", 1)[0].path
+
+
+@pytest.fixture
+def new_institution(template, monkeypatch):
+    """Return a context manager that creates an institution with SQLite, for each example of a property test."""
+
+    @contextmanager
+    def create_institution():
+        with tempfile.TemporaryDirectory() as root:
+            created = Institution(shutil.copytree(template, Path(root, "node")), Path(root), lambda: "")
+            monkeypatch.setattr(plugins, "schemas", lambda: created.schemas)
+            with created.stack:
+                created.open()
+                create.set_up(created.config, created.database, str(created.target), created.recovery_key)
+                yield created
+
+    return create_institution
 
 
 @pytest.fixture
