@@ -179,7 +179,7 @@ class PendingWrites:
             return []
 
         def look_up() -> list[AcceptedVersion]:
-            keys, versions = self.store.keys_and_versions_in(chart.patient)
+            keys, versions = self.store.keys_and_versions_in(chart.patient, chart.deferred)
             unrecorded_versions = [
                 version
                 for version in versions

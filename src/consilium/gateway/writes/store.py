@@ -7,7 +7,7 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -25,6 +25,8 @@ RETENTION_MS: Final = 5 * 60 * 1_000
 SWEPT_AT_ONCE: Final = 500
 CACHED_BYTES_MAX: Final = 64 * 1024 * 1024
 OWN_ID, IDENTIFIER, FULL_URL = "id", "identifier", "url"
+SKIPPED_VERSIONS_MIN: Final = 256
+"""Fewer recent versions are cheaper to decrypt than to compare with a chart's deferred records."""
 
 _OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
 _KEYS: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
@@ -42,6 +44,7 @@ _VERSIONS_OF: Final = sa.union_all(
 _VERSIONS_IN: Final = sa.union_all(
     *(sa.select(table.c.version).where(table.c.patient == _OF) for table in (VERSIONS, WAITING))
 )
+_RESOURCES_IN: Final = sa.select(VERSIONS.c.version, VERSIONS.c.resource).where(VERSIONS.c.patient == _OF)
 _EXPIRED: Final = (
     sa.select(VERSIONS.c.version).where(VERSIONS.c.until_ms <= sa.bindparam("of")).limit(SWEPT_AT_ONCE)
 )
@@ -310,10 +313,30 @@ class WriteStore:
                 transaction.execute(_VERSIONS_IN, {"of": self.database.patient_ref(patient)}).scalars()
             )
 
-    def keys_and_versions_in(self, patient: bytes) -> tuple[frozenset[bytes], list[AcceptedVersion]]:
-        """Return the results of `version_keys_in` and `versions_in` from one snapshot."""
-        versions_by_key = self._versions_by_key(_VERSIONS_IN, self.database.patient_ref(patient))
+    def keys_and_versions_in(
+        self, patient: bytes, deferred: Mapping[str, str]
+    ) -> tuple[frozenset[bytes], list[AcceptedVersion]]:
+        """Return the results of `version_keys_in` and `versions_in` from one snapshot.
+
+        After many writes, the results omit the resources that a chart has `deferred`, so none of those is decrypted.
+        """
+        patient_ref = self.database.patient_ref(patient)
+        skipped_keys = self._keys_of_deferred(patient_ref, deferred) if deferred else frozenset()
+        versions_by_key = self._versions_by_key(_VERSIONS_IN, patient_ref, skipped_keys)
         return frozenset(versions_by_key), _newest_first(versions_by_key.values())
+
+    def _keys_of_deferred(self, patient_ref: bytes, deferred: Mapping[str, str]) -> frozenset[bytes]:
+        with self.database.read() as transaction:
+            version_rows = transaction.execute(_RESOURCES_IN, {"of": patient_ref}).all()
+        if len(version_rows) < SKIPPED_VERSIONS_MIN:
+            return frozenset()
+        # A filed entry can change the category of an entry of another type, so it is never skipped.
+        resources = {
+            self._resource(resource_type, resource_id)
+            for resource_id, resource_type in deferred.items()
+            if resource_type not in _FILED_TYPES
+        }
+        return frozenset(key for key, resource in version_rows if resource in resources)
 
     def expired(self, now_ms: int) -> list[AcceptedVersion]:
         """Return a batch of the versions whose retention time has passed."""
@@ -348,11 +371,11 @@ class WriteStore:
         return _newest_first(self._versions_by_key(query, query_parameter).values())
 
     def _versions_by_key(
-        self, query: sa.Executable, query_parameter: bytes | int
+        self, query: sa.Executable, query_parameter: bytes | int, skipped_keys: frozenset[bytes] = frozenset()
     ) -> dict[bytes, AcceptedVersion | None]:
         with self.database.read() as transaction:
             keys = transaction.execute(query, {"of": query_parameter}).scalars()
-            versions_by_key = {key: self._cache.get(key) for key in keys.all()}
+            versions_by_key = {key: self._cache.get(key) for key in keys.all() if key not in skipped_keys}
             for key_batch in rows.batches(
                 [key for key, cached_version in versions_by_key.items() if cached_version is None]
             ):

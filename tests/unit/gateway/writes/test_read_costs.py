@@ -167,3 +167,14 @@ async def test_a_first_summary_and_a_name_list_no_other_record(
         chart = await chart_records.read_own_records(requester, nora, desk.writes.institution, record_ids)
         assert [entry.resource["name"][0]["family"] for entry in chart] == ["Udall"]
         assert decryptions.take() == ["Patient"]
+
+
+async def test_a_first_summary_skips_the_recent_writes_of_deferred_resources(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consilium.gateway.writes.store.SKIPPED_VERSIONS_MIN", 1)
+    (_, deferred), (_, other) = [
+        await desk.send("POST", "Observation", desk.pulse(beats), 201) for beats in (61, 62)
+    ]
+    _, versions = desk.writes.store.keys_and_versions_in(desk.patient, {deferred["id"]: "Observation"})
+    assert [version.id for version in versions] == [other["id"]]
