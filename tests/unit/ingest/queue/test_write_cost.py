@@ -90,11 +90,21 @@ def test_a_summary_finds_names_contents_and_urns(journal):
 
 def test_a_summary_notices_a_changed_birth_date_and_forgotten_records(journal):
     journal.note_recorded(ACCOUNT, b"", [fingerprint(1, kind="Patient", birth_date="2012")], {}, "7.0")
-    assert journal.summary(ACCOUNT) == (1, ("2012",), "7.0")
+    assert journal.summary(ACCOUNT) == (1, ("2012",), "7.0", (fingerprint(1).record,))
     journal.note_recorded(ACCOUNT, b"", [fingerprint(2, kind="Patient")], {})
-    assert journal.summary(ACCOUNT) == (2, ("2012", ""), "")
+    assert journal.summary(ACCOUNT) == (2, ("2012", ""), "", (fingerprint(1).record, fingerprint(2).record))
     journal.forget(ACCOUNT, [fingerprint(2).record])
     assert journal.summary(ACCOUNT) is None
+
+
+def test_a_summary_of_an_earlier_release_gains_its_patient_records(journal):
+    journal.note_recorded(ACCOUNT, b"", [fingerprint(1, kind="Patient")], {})
+    with journal.database.write() as transaction:
+        old_summary = transaction.pack(journal.database.patient_ref(ACCOUNT), (1, ("",), ""))
+        transaction.execute(SUMMARIES.update().values(summary=old_summary))
+    assert journal.patient_records(ACCOUNT) == {fingerprint(1).record}
+    journal.note_recorded(ACCOUNT, b"", [fingerprint(2)], {})
+    assert journal.summary(ACCOUNT).patient_records == (fingerprint(1).record,)
 
 
 def test_the_first_import_after_the_migration_summarises_the_whole_chart(tmp_path):
@@ -115,7 +125,7 @@ def test_the_first_import_after_the_migration_summarises_the_whole_chart(tmp_pat
         journal = IntakeJournal(database)
         assert journal.summary(ACCOUNT) is None
         journal.note_recorded(ACCOUNT, b"", [fingerprint(2)], {})
-        assert journal.summary(ACCOUNT) == (2, ("2012",), "")
+        assert journal.summary(ACCOUNT) == (2, ("2012",), "", (fingerprint(1).record,))
         assert journal.may_have(ACCOUNT, [fingerprint(1)])
         with database.read() as transaction:
             query = journal_module._UNSETTLED.compile(dialect=transaction.connection.dialect)
