@@ -41,6 +41,7 @@ from scripts.tooling.benchmark.rounds import Progress
 FACTOR: Final = 10
 NAME_SEARCHES: Final = 40
 BACKUPS: Final = 20
+BACKUP_ROUNDS: Final = 7
 LEDGER_QUERIES: Final = 400
 TARGETS: Final = {"name": 2.0, "first_summary": 2.5, "rare_event": 2.0, "institutions": 1.5, "backup": 1.5}
 """The highest acceptable ratio of each row."""
@@ -164,7 +165,10 @@ async def _backup(options: argparse.Namespace) -> dict[str, Cost]:
             await in_parts((Wallet.create("Ada", "patient") for _ in range(new_patient_count)), add_patient)
             for _ in range(3):  # These backups save the new patients, and the rows that a backup itself adds.
                 await cpu_ms()
-            return statistics.mean([await cpu_ms() for _ in range(BACKUPS)])
+            rounds_ms = [
+                statistics.mean([await cpu_ms() for _ in range(BACKUPS)]) for _ in range(BACKUP_ROUNDS)
+            ]
+            return statistics.median(rounds_ms)
 
         small_ms = await measure(options.patients)
         return {"backup": Cost(small_ms, await measure(options.patients * (FACTOR - 1)))}

@@ -2,7 +2,7 @@
 
 import os
 import shutil
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
@@ -393,3 +393,20 @@ def test_an_unchanged_key_store_is_copied_again_only_if_its_copy_is_lost(institu
     assert institution.verify()["problems"] == []
     assert institution.lose_and_restore()["journal"]["complete"]
     assert institution.texts("wallets") == ["Ada", "Bea"]
+
+
+def test_the_index_of_an_earlier_release_is_reused_and_learns_which_items_each_key_encrypts(institution):
+    steps = Steps(institution)
+    steps.store_envelope(0)
+    institution.back_up()
+    institution.back_up()
+    envelope_name = bytes((Section.VAULT,)) + schema.ENVELOPE_SIZE + envelope_digest(envelope_of(0))
+    with closing(packs.open_index(institution.config.data_dir / "backup" / "index")) as index:
+        chunks = [row for row in index.iterate(envelope_name) if row[0] != envelope_name]
+        new_rows = [*chunks, *index.iterate(packs._BY_KEY), *index.iterate(packs._TOKEN)]
+        index.write([(name, None) for name, _ in new_rows], sync=False)
+        index.write([(name[:1] + name[len(envelope_name) :], entry) for name, entry in chunks], sync=False)
+    assert (len(chunks), institution.back_up()["items_written"]) == (2, 0)
+    item_ref = institution.database.lookup("backup item", envelope_name[1:])
+    institution.database.keys.destroy(item_ref)
+    assert_equals_a_full_backup(institution)
