@@ -1,4 +1,4 @@
-"""No request causes an internal error in a gateway or a node (docs/internals/testing.md#fuzzing-requests)."""
+"""No request causes an internal error in a gateway or a node."""
 
 import asyncio
 import json

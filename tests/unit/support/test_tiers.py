@@ -1,5 +1,5 @@
 """Every test is in exactly one tier, and `scripts/test` and the plugins behind it do what
-docs/internals/testing.md says."""
+CONTRIBUTING.md says."""
 
 from __future__ import annotations
 
