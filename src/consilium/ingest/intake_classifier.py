@@ -138,7 +138,7 @@ class ImportClassifier:
         return classify(resources, table, author, self._linked_classes(patient, resources), birth_date)
 
     def _linked_classes(self, patient: bytes, resources: list[SourcedResource]) -> dict[str, tuple[int, ...]]:
-        resources = with_message_visits(resources) if self.table.screens_letters else resources
+        resources = with_message_visits(resources, self.table) if self.table.screens_letters else resources
         references = (link for _, resource in resources for link in links_of(resource, self.table))
         return self._earlier_classes.by_reference(patient, references) | self._run_classes_by_patient.get(
             patient, {}

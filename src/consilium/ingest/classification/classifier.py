@@ -32,7 +32,13 @@ from consilium.contracts.kernel.classes import (
     SUBSTANCE_USE,
 )
 from consilium.formats.fhir.values import parts
-from consilium.ingest.classification.letters import LetterScreen, Screening, is_letter
+from consilium.ingest.classification.letters import (
+    LetterScreen,
+    Screening,
+    is_letter,
+    is_narrative,
+    is_report_text,
+)
 from consilium.ingest.classification.links import (
     SourcedResource as SourcedResource,
     is_document,
@@ -154,7 +160,7 @@ def classify(
     gives one. `imported_classes` has, for each resource, the categories that it keeps from another network.
     """
     table = table or network_table()
-    resources = with_message_visits(resources) if table.screens_letters else resources
+    resources = with_message_visits(resources, table) if table.screens_letters else resources
     evidence_list = [_Evidence() for _ in resources]
     for evidence, classes in zip(evidence_list, imported_classes, strict=False):
         evidence.add("label", classes, "its category in the exporting network")
@@ -220,6 +226,8 @@ def _by_content(evidence: _Evidence, resource: Mapping[str, Any], table: Table) 
                 evidence.add("code", classes, f"{system}|{code}")
         if evidence.screening is None:
             _by_keywords(evidence, resource, table)
+        elif is_report_text(resource):
+            _by_keywords(evidence, {**resource, "valueString": ""}, table)
         if not link_elements(resource, table).isdisjoint(elements):
             evidence.links = links_of(resource, table)
     is_restricted = evidence.confidentiality in _RESTRICTING
@@ -234,16 +242,24 @@ def _screen_letters(
     evidence_list: Sequence[_Evidence], resources: Sequence[SourcedResource], table: Table
 ) -> dict[int, list[int]]:
     """Screen each letter. Return the positions of the letters that each separately stored file belongs to."""
-    letter_indexes = [index for index, (_, resource) in enumerate(resources) if is_letter(resource)]
+    letter_indexes = [
+        index
+        for index, (_, resource) in enumerate(resources)
+        if is_letter(resource) or is_report_text(resource)
+    ]
     if not letter_indexes:
         return {}
     screen = LetterScreen(resources)
     letters_by_file: dict[int, list[int]] = {}
     for index in letter_indexes:
         evidence, letter = evidence_list[index], resources[index].resource
-        if is_document(letter, table):
+        if is_narrative(letter, table):
             evidence.screening = screen.screen(letter)
             categories = screen.origin_categories(letter) | evidence.screening.categories
+        elif is_report_text(letter):
+            # Neither its visit nor a table of values that looks like no language may hide a laboratory result.
+            categories = screen.screen(letter).categories
+            evidence.screening = Screening(categories)
         else:  # A report with structured results keeps the rules for laboratory reports, but its files are searched.
             categories = screen.screen_files(letter).categories
         evidence.letter_keywords = categories

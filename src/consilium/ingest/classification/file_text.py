@@ -29,7 +29,11 @@ _MARKUP_START: Final = re.compile(r"\s*<(\?xml|!doctype|html|body|div|p\b|Clinic
 _TAG: Final = re.compile(r"</?(?:[\w-]++:)?([A-Za-z][\w-]*+)([^<>]*+)>")
 _ATTRIBUTE_TEXT: Final = re.compile(r"\b(?:alt|title|displayName|value)=(?:\"([^\"]*)\"|'([^']*)')")
 _INLINE_TAGS: Final = frozenset(
-    {"a", "b", "content", "em", "font", "i", "mark", "span", "strong", "sub", "sup", "u"}
+    {"a", "b", "content", "em", "font", "i", "mark", "span", "strong", "sub", "sup", "u", "wbr"}
+)
+_TAGS_WITHIN_WORD: Final = re.compile(
+    rf"(?<![^\W\d_])([^\W\d_]++)(?:</?(?:{'|'.join(sorted(_INLINE_TAGS))})\b[^<>]*+>)++(?=([^\W\d_]++))",
+    re.IGNORECASE,
 )
 _EMBEDDING_TAGS: Final = frozenset(
     {"audio", "canvas", "embed", "iframe", "image", "img", "nonxmlbody", "object", "observationmedia"}
@@ -88,9 +92,11 @@ def read_markup(markup: str) -> FileText:
     body = _STYLE_SHEET.sub("", markup)
     # An inline tag may divide one word or separate two. Two adjacent tags usually separate words.
     text = _TAG.sub(replace_tag, body.replace("><", "> <"))
+    # The search reads letters on both sides of a line break as two words and as one.
+    divided_words = dict.fromkeys(map("\n".join, _TAGS_WITHIN_WORD.findall(body)))
     has_embedded_part = not tag_names.isdisjoint(_EMBEDDING_TAGS) or _EMBEDDED_DATA.search(markup)
     return FileText(
-        html.unescape("\n\n".join([text, *attribute_texts])),
+        html.unescape("\n\n".join([text, *attribute_texts, *divided_words])),
         "an image or an embedded file" if has_embedded_part else "",
     )
 

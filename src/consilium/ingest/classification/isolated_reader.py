@@ -18,7 +18,7 @@ from contextlib import suppress
 from logging.handlers import BufferingHandler
 from typing import Any, Final
 
-from pypdf import PageObject, PdfReader
+from pypdf import PageObject, PdfReader, Transformation
 from pypdf.generic import DictionaryObject, IndirectObject
 from striprtf.striprtf import rtf_to_text
 
@@ -27,6 +27,12 @@ CPU_S_MAX: Final = 10
 PAGES_MAX: Final = 100
 CURVES_MAX: Final = 200
 """A page with more curves has a drawing, or text that was converted to outlines."""
+HEADER_SHARE: Final = 1 / 6
+FOOTER_SHARE: Final = 1 / 10
+"""The parts of a page's height in which an image counts as a letterhead's logo."""
+LETTERHEAD_PAGE_CHARS_MIN: Final = 200
+"""On a page with less text, an image may be the content."""
+_IMAGE: Final = "an image or a scanned page"
 _TEXT_KEYS: Final = ("/Contents", "/RC", "/V", "/Title", "/Subject", "/Keywords", "/Alt", "/ActualText")
 """The keys that hold the text of comments, form fields, bookmarks and the document's properties."""
 _WARNINGS_MAX: Final = 1_000
@@ -53,13 +59,20 @@ def read_pdf(content: bytes) -> tuple[str, str]:
     if len(reader.pages) > PAGES_MAX:
         return "", f"a PDF file with more than {PAGES_MAX} pages"
     texts, unread_parts = [], []
+    logos: list[Any] = []
     for page in reader.pages:
         page_text, unread_part = _read_page(page)
+        for image, is_in_margin in _drawn_images(page):
+            if not is_in_margin:
+                unread_parts.append(_IMAGE)
+            elif len(page_text.strip()) >= LETTERHEAD_PAGE_CHARS_MIN:
+                logos += [image, *(image[key] for key in ("/SMask", "/Mask") if key in image)]
         texts.append(page_text)
         unread_parts.append(unread_part)
+    logo_ids = set(map(id, logos))
     for dictionary in _dictionaries(reader):
-        if dictionary.get("/Subtype") == "/Image":
-            unread_parts.append("an image or a scanned page")
+        if dictionary.get("/Subtype") == "/Image" and id(dictionary) not in logo_ids:
+            unread_parts.append(_IMAGE)
         if "/EF" in dictionary or "/XFA" in dictionary or dictionary.get("/Subtype") in ("/Ink", "/Stamp"):
             unread_parts.append("an embedded file, form or drawing")
         values = (dictionary[key] for key in _TEXT_KEYS if key in dictionary)
@@ -71,10 +84,31 @@ def _read_page(page: PageObject) -> tuple[str, str]:
     operators: Counter[bytes] = Counter()
     text = page.extract_text(visitor_operand_before=lambda operator, *_: operators.update([operator]))
     if operators[b"INLINE IMAGE"]:
-        return text, "an image or a scanned page"
+        return text, _IMAGE
     if operators[b"c"] > CURVES_MAX or (operators and not text.strip()):
         return text, "a drawing or a page without text"
     return text, ""
+
+
+def _drawn_images(page: PageObject) -> Iterator[tuple[Any, bool]]:
+    """Yield each image that a page draws directly, and whether all of it lies in the header or the footer."""
+    resources: Any = page.get("/Resources", DictionaryObject()).get_object()
+    if "/XObject" not in resources or (contents := page.get_contents()) is None:
+        return
+    box, transformations = page.cropbox, [Transformation()]
+    for operands, operator in contents.operations:
+        if operator == b"q":
+            transformations.append(transformations[-1])
+        elif operator == b"Q" and len(transformations) > 1:
+            transformations.pop()
+        elif operator == b"cm":
+            matrix: Any = tuple(map(float, operands))
+            transformations[-1] = Transformation(matrix).transform(transformations[-1])
+        elif operator == b"Do" and (image := resources["/XObject"][operands[0]]).get("/Subtype") == "/Image":
+            corners = [transformations[-1].apply_on((x, y)) for x in (0, 1) for y in (0, 1)]
+            heights = [(corner[1] - box.bottom) / box.height for corner in corners]
+            is_in_margin = min(heights) >= 1 - HEADER_SHARE or max(heights) <= FOOTER_SHARE
+            yield image, is_in_margin and page.rotation == 0
 
 
 def _dictionaries(reader: PdfReader) -> Iterator[DictionaryObject]:

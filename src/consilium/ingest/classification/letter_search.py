@@ -28,12 +28,37 @@ _LIST_SEPARATOR: Final = re.compile(
 _ALTERNATIVE: Final = re.compile(r"\b(?:or|nor|oder|ou|ni|o|né|nem)\b", re.IGNORECASE)
 _LIST_DENIAL: Final = re.compile(r"den|neg|nieg", re.IGNORECASE)
 _ITEM_WORDS_MAX: Final = 5
+_DIVIDED_WORD: Final = re.compile(r"(?<![^\W\d_])([^\W\d_]++)\n(?=([^\W\d_]++))")
+_JOINED_CHARS_MIN: Final = 6
+"""Two short words often spell an abbreviation by accident."""
+_CUT_LINES_MIN: Final = 3
 
 
 def letter_categories(text: str) -> dict[int, str]:
     """Map each sensitivity category of a letter's text to the keyword that shows it. This is CPU-heavy."""
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    categories = _search_prose(text)
+    # Some systems cut a text into lines of equal length, even within a word.
+    lines = text.split("\n")
+    width = max(map(len, lines))
+    if sum(len(line) == width for line in lines) >= max(_CUT_LINES_MIN, len(lines) // 4):
+        categories = _search_prose("".join(lines)) | categories
+    for start, end in dict.fromkeys(_DIVIDED_WORD.findall(text)):
+        joined_categories = _search_sentence(start + end) if len(start + end) >= _JOINED_CHARS_MIN else {}
+        # A part that is a keyword by itself was already judged in its sentence, which may deny it.
+        if joined_categories and not _search_sentence(start) and not _search_sentence(end):
+            categories = joined_categories | categories
+    return categories
+
+
+def _search_sentence(sentence: str) -> dict[int, str]:
+    # The search treats a text of one word as a name, and would then take "top" for an abbreviation.
+    return search_words(f"{sentence} 0", letter_lexicon())
+
+
+def _search_prose(text: str) -> dict[int, str]:
     words = letter_words()
-    text = _WRAPPED_LINE.sub(" ", _SPACES.sub(" ", text.replace("\r\n", "\n").replace("\r", "\n")))
+    text = _WRAPPED_LINE.sub(" ", _SPACES.sub(" ", text))
     text = text.replace("\u2019", "'")
     for term, context in words.ambiguous:
         if term.search(text) and context.search(text):
@@ -44,13 +69,16 @@ def letter_categories(text: str) -> dict[int, str]:
     ]
     categories: dict[int, str] = {}
     for sentence in dict.fromkeys(sentences):
-        # The search treats a text of one word as a name, and would then take "top" for an abbreviation.
-        categories = search_words(f"{sentence} 0", letter_lexicon()) | categories
+        categories = _search_sentence(sentence) | categories
     asserted_text = ".\n".join(sentences)
+    unwrapped_text = asserted_text.replace("\n", " ")  # In capitals, a wrapped line looks like a new one.
     for category, pattern in words.revealing.items():
-        if category not in categories and (match := pattern.search(asserted_text)):
+        if category not in categories and (
+            match := pattern.search(asserted_text) or pattern.search(unwrapped_text)
+        ):
             categories[category] = match[0]
     undenied_text = words.denied_hint.sub(",", asserted_text)
+    undenied_text += ".\n" + undenied_text.replace("\n", " ")
     for category, patterns in words.hints.items():
         hints = [
             match[0]

@@ -24,7 +24,13 @@ from consilium.ingest.classification.file_text import (
 )
 from consilium.ingest.classification.languages import is_supported_tag, is_supported_text
 from consilium.ingest.classification.letter_search import letter_categories
-from consilium.ingest.classification.links import ORIGINAL_TITLE, SourcedResource, plain_reference
+from consilium.ingest.classification.links import (
+    ORIGINAL_TITLE,
+    SourcedResource,
+    is_document,
+    plain_reference,
+)
+from consilium.ingest.classification.table import Table
 from consilium.ingest.classification.texts import NAME_CHARS_MAX, is_timestamp, texts_of
 from consilium.ingest.classification.word_list import letter_words
 
@@ -82,6 +88,24 @@ def is_letter(resource: Mapping[str, Any]) -> bool:
         for content in parts(resource.get("content"))
         for attachment in parts(content.get("attachment"))
     )
+
+
+def is_report_text(resource: Mapping[str, Any]) -> bool:
+    """Return whether a resource is an Observation that holds a report's prose, as the text of an ORU message does."""
+    return (
+        resource.get("resourceType") == "Observation"
+        and len(str(resource.get("valueString", ""))) > NAME_CHARS_MAX
+    )
+
+
+def is_narrative(resource: Mapping[str, Any], table: Table) -> bool:
+    """Return whether a resource follows all rules for letters. A laboratory's or a structured result does not."""
+    if not is_report_text(resource):
+        return is_letter(resource) and is_document(resource, table)
+    codings = (
+        coding for category in parts(resource.get("category")) for coding in parts(category.get("coding"))
+    )
+    return all(coding.get("code") != "laboratory" for coding in codings)
 
 
 class LetterScreen:

@@ -12,15 +12,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from consilium.formats.fhir.values import parts
-from consilium.ingest.classification.letters import is_letter
+from consilium.ingest.classification.letters import is_narrative
 from consilium.ingest.classification.links import VISIT_NUMBER, SourcedResource, plain_reference
+from consilium.ingest.classification.table import Table
 
 _HL7_MEDIA_TYPE: Final = "x-application/hl7-v2+er7"
 _VISIT_ID: Final = "visit-of-the-message"
 _LOCATION_FIELD, _SERVICE_FIELD, _NUMBER_FIELD, _REASON_FIELD = 3, 10, 19, 3
 
 
-def with_message_visits(resources: Sequence[SourcedResource]) -> list[SourcedResource]:
+def with_message_visits(resources: Sequence[SourcedResource], table: Table) -> list[SourcedResource]:
     """Return the resources, with a copy that contains its visit in place of each letter from an HL7 v2 message."""
     visits_by_reference = {
         plain_reference(str(related.get("reference"))): visit
@@ -33,7 +34,9 @@ def with_message_visits(resources: Sequence[SourcedResource]) -> list[SourcedRes
     for full_url, resource in resources:
         names = (plain_reference(full_url or ""), f"{resource.get('resourceType')}/{resource.get('id')}")
         own_visit = next(filter(None, map(visits_by_reference.get, names)), None)
-        completed = _with_visit(resource, own_visit) if own_visit and is_letter(resource) else resource
+        completed = (
+            _with_visit(resource, own_visit) if own_visit and is_narrative(resource, table) else resource
+        )
         completed_resources.append(SourcedResource(full_url, completed))
     return completed_resources
 

@@ -44,22 +44,24 @@ def categories(*resources, table=SCREENING):
     return classify([SourcedResource(None, resource) for resource in resources], table)[0].names
 
 
-def pdf(text, operators=b"", stream=None):
+def pdf(text, operators=b"", stream=None, *, has_image=False):
     """Return a PDF file with one page, whose content is compressed."""
     stream = stream or zlib.compress(b"BT /F1 12 Tf 50 700 Td (%b) Tj ET %b" % (text.encode(), operators))
     objects = [
         b"<</Type/Catalog/Pages 2 0 R>>",
         b"<</Type/Pages/Kids[3 0 R]/Count 1>>",
-        b"<</Type/Page/Parent 2 0 R/MediaBox[0 0 600 800]/Contents 4 0 R/Resources<</Font<</F1 5 0 R>>>>>>",
+        b"<</Type/Page/Parent 2 0 R/MediaBox[0 0 600 800]/Contents 4 0 R"
+        b"/Resources<</Font<</F1 5 0 R>>%b>>>>" % (b"/XObject<</Logo 6 0 R>>" if has_image else b""),
         b"<</Length %d/Filter/FlateDecode>>\nstream\n%b\nendstream" % (len(stream), stream),
         b"<</Type/Font/Subtype/Type1/BaseFont/Helvetica>>",
+        b"<</Subtype/Image/Width 1/Height 1/BitsPerComponent 8/ColorSpace/DeviceGray/Length 1>>\nstream\nx\nendstream",
     ]
     content, offsets = b"%PDF-1.4\n", b""
     for number, pdf_object in enumerate(objects, 1):
         offsets += b"%010d 00000 n \n" % len(content)
         content += b"%d 0 obj\n%b\nendobj\n" % (number, pdf_object)
-    trailer = b"trailer\n<</Size 6/Root 1 0 R>>\nstartxref\n%d\n%%%%EOF" % len(content)
-    return content + b"xref\n0 6\n0000000000 65535 f \n" + offsets + trailer
+    trailer = b"trailer\n<</Size 7/Root 1 0 R>>\nstartxref\n%d\n%%%%EOF" % len(content)
+    return content + b"xref\n0 7\n0000000000 65535 f \n" + offsets + trailer
 
 
 FORMATS = {
@@ -224,3 +226,68 @@ def test_the_narrative_of_a_cda_document_is_screened(text, expected):
 
 def test_an_unfinished_tag_is_read_in_linear_time():
     assert categories(letter("<" + "a" * (file_text.MARKUP_BYTES_MAX - 1), "text/html")) == RESTRICTED
+
+
+@pytest.mark.parametrize(
+    ("repeats", "operators", "expected"),
+    [
+        (10, b"q 120 0 0 50 40 730 cm /Logo Do Q", GENERAL),
+        (
+            10,
+            b"q 1 0 0 1 0 700 cm q 120 0 0 50 40 30 cm /Logo Do Q Q q 600 0 0 40 0 0 cm /Logo Do Q",
+            GENERAL,
+        ),
+        (10, b"q 120 0 0 50 40 400 cm /Logo Do Q", RESTRICTED),
+        (10, b"q 600 0 0 800 0 0 cm /Logo Do Q", RESTRICTED),
+        (1, b"q 120 0 0 50 40 730 cm /Logo Do Q", RESTRICTED),
+    ],
+)
+def test_only_an_image_in_the_header_or_footer_of_a_text_page_is_a_logo(repeats, operators, expected):
+    content = pdf(f"{ORDINARY} " * repeats, operators, has_image=True)
+    assert categories(letter(content, "application/pdf")) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "content_type", "expected"),
+    [
+        ("She takes Bik\ntarvy daily.", "text/plain", ("hiv",)),
+        ("<p>She takes <span>Bik</span><span>tarvy</span> daily.</p>", "text/html", ("hiv",)),
+        ("<p>She takes the <b>drug</b>Biktarvy daily.</p>", "text/html", ("hiv",)),
+        ("She has been\n living with\n a positive \nresult for H\nIV for years", "text/plain", ("hiv",)),
+        ("The ECG shows ST depression\nin the lateral leads.", "text/plain", GENERAL),
+        ("She is allergic to penicillin G benzathine, which causes hives.", "text/plain", GENERAL),
+        ("She had benzathine penicillin 2.4 million units.", "text/plain", ("reproductive",)),
+    ],
+)
+def test_divided_words_and_a_penicillin_allergy(text, content_type, expected):
+    assert categories(letter(text, content_type)) == expected
+
+
+def report_categories(finding, *segments, code="36643-5^Chest X-ray^LN"):
+    lines = ["The heart is of normal size, and the lungs are clear.", "There is no effusion."] * 2 + [finding]
+    order = f"OBR|1||F1|{code}|||202603100600+0000{'|' * 18}F"
+    results = [f"OBX|{number}|TX|{code}||{line}||||||F" for number, line in enumerate(lines, 1)]
+    message = hl7("ORU^R01", 9, *segments, order, *results)
+    return converted_categories(message, "Observation") + converted_categories(message, "DiagnosticReport")
+
+
+def test_the_text_of_an_oru_report_is_screened_as_a_letter():
+    assert (
+        report_categories("She said that her husband did this, and is afraid to go home.")
+        == [("violence",)] * 2
+    )
+    assert report_categories("Safeguarding concerns: No.") == [GENERAL] * 2
+    assert report_categories("У пациентки депрессия.")[0] == RESTRICTED
+    assert report_categories(ORDINARY, f"PV1|1|I|PSY^2^1{'|' * 16}V1") == [("psychiatry",)] * 2
+
+
+def test_the_reason_for_a_visit_does_not_hide_a_laboratory_report():
+    message = hl7(
+        "ORU^R01",
+        9,
+        f"PV1|1|I|PSY^2^1{'|' * 16}V1",
+        "PV2|||^Depression",
+        f"OBR|1||F1|2823-3^Potassium^LN|||202603100600+0000{'|' * 18}F",
+        "OBX|1|NM|2823-3^Potassium^LN||6.9|mmol/L|||||F",
+    )
+    assert converted_categories(message, "DiagnosticReport") == [GENERAL]
