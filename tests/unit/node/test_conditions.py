@@ -7,9 +7,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.crypto.release import RELEASE_VERSION, Release, seal_release
 from consilium.client.custody import institutions
 from consilium.client.operations.charts import access
+from consilium.client.operations.charts.scope import scope_of
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records
 from consilium.client.rpc import Released
@@ -222,3 +224,26 @@ async def test_a_fhir_consent_is_imported_with_its_original(care: MemoryNetwork)
     # The original is a record of its own, which this consent does not open.
     asked = await access.request(care.south, "TREAT", record_ids=[taken.source])
     assert not asked.allowed
+
+
+async def test_a_withheld_record_leaves_the_general_consent_but_a_wider_denial_does_not(
+    care: MemoryNetwork,
+) -> None:
+    async def coverage() -> tuple[bool, bool]:
+        await care.tick()
+        scope = await scope_of(care.south, "TREAT", care.petra.identity, wait=False)
+        return scope.has_all_general, scope.has_general_consent
+
+    record_id = (await imported(care)).records[0]
+    assert await coverage() == (False, False)
+    await consenting.grant_provisions(care.patient, [provision(care)])
+    assert await coverage() == (True, True)
+    await consenting.withhold(
+        care.patient, record_id, HeaderFields("DocumentReference", "letter", "text/plain")
+    )
+    assert await coverage() == (False, True)
+    denial = provision(care, effect="deny", conditional=True)
+    await consenting.grant_provisions(
+        care.patient, [denial], conditions=[Condition(0, resource_types=["Observation"])]
+    )
+    assert await coverage() == (False, False)

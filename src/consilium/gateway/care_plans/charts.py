@@ -97,7 +97,7 @@ class PlanCharts:
         return await self._plans_in(patient, chart)
 
     async def _plans_in(self, patient: bytes, chart: ReadableChart) -> PatientPlans:
-        limits = list(chart.gaps) or ([] if chart.has_all_sensitive else [GENERAL_ONLY])
+        limits = chart.limits or ([] if chart.has_all_sensitive else [GENERAL_ONLY])
         if await self.has_died(patient, chart):
             return PatientPlans(chart, [], limits, has_died=True)
         plans = await asyncio.to_thread(_evaluate, chart, self.today())

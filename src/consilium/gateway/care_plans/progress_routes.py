@@ -85,7 +85,7 @@ class ProgressRoutes:
         institution_scope = await scope_of(session, TREATMENT, patient, wait=False)
         reminders = {
             "screening_reminders": follow_up.has_screening,
-            "reminder_limits": [] if institution_scope.has_all_general else [NO_CONSENT],
+            "reminder_limits": [] if institution_scope.has_general_consent else [NO_CONSENT],
         }
         return private_json_response(self._report(patient, patient_plans, plans) | reminders)
 

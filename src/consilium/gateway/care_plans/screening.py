@@ -46,7 +46,7 @@ def changed_proposals(
         and record.resource.get("status") == "active"
         and (item_id := _item_id(record))
     }
-    if not is_enabled or chart.gaps:
+    if not is_enabled or chart.limits:
         return [_ended(record, item_id, "revoked") for item_id, record in open_proposals.items()]
     rules = chart.chart.rules
     rows = {row.rule: row for row in rules.schedule}

@@ -56,13 +56,24 @@ class ReadableChart:
     has_linked_death: bool = False
     sensitive_gap: str = ""
     """The one of `gaps` that arises only because the reader's roles exclude sensitive categories."""
+    has_general_consent: bool = False
+    """Whether each account's consents cover its general records, apart from any that the patient has withheld."""
     is_excerpt: bool = False
     """Whether the chart may lack the types that the requester did not name."""
 
     @property
     def general_gaps(self) -> list[str]:
-        """The gaps through which general records may be missing."""
-        return [gap for gap in self.gaps if gap != self.sensitive_gap]
+        """The gaps that keep the general records from deciding about ordinary care."""
+        return [gap for gap in self.limits if gap != self.sensitive_gap]
+
+    @property
+    def limits(self) -> list[str]:
+        """The gaps that do not reveal whether the patient has withheld a record."""
+        return [
+            gap
+            for gap in self.gaps
+            if not (self.has_general_consent and gap.endswith(checks.OWN_RECORDS_ONLY))
+        ]
 
     @property
     def is_deceased(self) -> bool:
@@ -249,6 +260,7 @@ class ChartSource:
             linked_accounts,
             has_all_sensitive and not unreadable_types,
             sensitive_gap=sensitive_gap,
+            has_general_consent=scope.has_general_consent,
             is_excerpt=bool(open_chart.only_types),
         )
 
@@ -315,6 +327,7 @@ def _combined(charts: Sequence[ReadableChart], gaps: Sequence[str]) -> ReadableC
         linked=sorted({account for chart in charts for account in chart.linked}),
         has_all_sensitive=all(chart.has_all_sensitive for chart in charts),
         sensitive_gap=first_chart.sensitive_gap,
+        has_general_consent=all(chart.has_general_consent for chart in charts),
         is_excerpt=any(chart.is_excerpt for chart in charts),
         has_linked_death=any(chart.is_deceased for chart in linked_charts),
     )

@@ -33,6 +33,7 @@ class Clinic:
         self.plan = applied(definition_of(action)) | {"status": "active"}
         self.patient = {"resourceType": "Patient", "birthDate": "1970-01-01", "gender": "male"}
         self.resources, self.sensitive_resources = [self.patient, self.plan], []
+        self.has_general_consent = False
         self.linked_resources = {}
         """The resources of each linked account."""
         self.notify = mock.AsyncMock(return_value=True)
@@ -64,7 +65,14 @@ class Clinic:
             entries[ChartRecord(resource)] = entry
         chart = Chart(entries, RULES, dates.day_of(self.session.clock_ms))
         linked = list(self.linked_resources) if account == ADA else [ADA]
-        return ReadableChart(chart, self.gaps, entries, frozenset([b"general"]), linked)
+        return ReadableChart(
+            chart,
+            self.gaps,
+            entries,
+            frozenset([b"general"]),
+            linked,
+            has_general_consent=self.has_general_consent,
+        )
 
     async def reported_deaths(self, session, accounts):
         return {account: stage for account, stage in self.deaths.items() if account in accounts}

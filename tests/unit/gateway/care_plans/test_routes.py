@@ -8,6 +8,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from consilium.database import care_plans
+from consilium.formats.decision_support import checks
 from consilium.gateway.care_plans import apply_routes, progress_routes
 from consilium.gateway.care_plans.charts import GENERAL_ONLY, PlanCharts
 from consilium.gateway.care_plans.library import Library
@@ -23,7 +24,7 @@ from tests.unit.gateway.care_plans.clinic import ADA, clinic as clinic
 
 @pytest.fixture
 def scope():
-    return SimpleNamespace(has_all_general=True)
+    return SimpleNamespace(has_general_consent=True)
 
 
 @pytest.fixture
@@ -80,7 +81,7 @@ async def test_the_worklist_marks_a_plan_after_its_last_date(clinic, get):
 
 async def test_staff_learn_when_the_institution_lacks_the_consent_for_reminders(get, scope):
     assert (await get("Patient", id="ada"))["reminder_limits"] == []
-    scope.has_all_general = False
+    scope.has_general_consent = False
     assert (await get("Patient", id="ada"))["reminder_limits"] == [progress_routes.NO_CONSENT]
 
 
@@ -134,3 +135,10 @@ async def test_the_worklist_reads_only_the_types_that_a_plan_asks_for(clinic, ge
     with mock.patch.object(ChartSource, "_open", open_excerpt):
         assert len((await get("worklist"))["patients"]) == 1
     assert requested_types == [{"Patient", "CarePlan"}, {"Patient", "CarePlan", "Encounter"}]
+
+
+async def test_a_withheld_record_does_not_change_a_plans_answer(clinic, get):
+    clinic.go_to(20)
+    report = await get("Patient", id="ada")
+    clinic.gaps, clinic.has_general_consent = [checks.OWN_RECORDS_ONLY], True
+    assert await get("Patient", id="ada") == report

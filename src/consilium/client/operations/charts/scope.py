@@ -14,6 +14,7 @@ from typing import Final
 
 from consilium.client.certified_state import judge_in_rounds
 from consilium.client.events import wait_until_visible
+from consilium.client.operations.consent.consent import is_withholding
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
 from consilium.contracts.access.decision import Question, decide
@@ -33,6 +34,7 @@ class Scope:
 
     `conditional` lists the permitted compartments in which a consent's conditions may exclude single records.
     `denied` lists the compartments in which the reader may not even read their institution's own records.
+    `has_general_consent` is like `has_all_general`, but ignores the single records that the patient has withheld.
     """
 
     general: tuple[bytes, ...] = ()
@@ -40,6 +42,7 @@ class Scope:
     permitted: frozenset[bytes] = frozenset()
     conditional: frozenset[bytes] = frozenset()
     denied: frozenset[bytes] = frozenset()
+    has_general_consent: bool = False
 
     @property
     def has_all_general(self) -> bool:
@@ -117,10 +120,18 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
         compartment: decide(Question(facts, compartment, is_general, purpose, time_ms))
         for compartment, is_general in is_general_by_compartment.items()
     }
+    general_ids = tuple(
+        compartment for compartment, is_general in is_general_by_compartment.items() if is_general
+    )
+    withholding_digests = {consent.obligations for _, consent in facts.consents if is_withholding(consent)}
+    has_general_consent = bool(general_ids) and all(
+        rulings[compartment].allow
+        and compartment not in denied_ids
+        and withholding_digests.issuperset(rulings[compartment].obligations)
+        for compartment in general_ids
+    )
     return Scope(
-        general=tuple(
-            compartment for compartment, is_general in is_general_by_compartment.items() if is_general
-        ),
+        general=general_ids,
         sensitive=tuple(
             compartment for compartment, is_general in is_general_by_compartment.items() if not is_general
         ),
@@ -129,4 +140,5 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
             compartment for compartment, ruling in rulings.items() if ruling.allow and ruling.obligations
         ),
         denied=denied_ids,
+        has_general_consent=has_general_consent,
     )

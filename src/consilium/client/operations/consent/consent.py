@@ -172,7 +172,24 @@ async def withhold(session: Session, record: bytes, header: HeaderFields) -> tup
         raise Refused(
             "erasure.unknown_record", f"record {record.hex()} is unknown, or has neither a URL nor an id"
         )
-    provision = consent.Provision(
+    condition = Condition(0, instances=list(names), institutions=[anchored_record.author])
+    return await grant_provisions(session, [_withholding_provision()], conditions=[condition])
+
+
+def is_withholding(stored_consent: consent.Consent) -> bool:
+    """Return whether a consent has the form that `withhold` gives it. Its condition is encrypted and is not checked.
+
+    Args:
+        stored_consent: A consent from the ledger's state.
+
+    Returns:
+        True if its only provision is the denial that withholds single records.
+    """
+    return list(stored_consent.provisions) == [_withholding_provision()]
+
+
+def _withholding_provision() -> consent.Provision:
+    return consent.Provision(
         depth=0,
         effect=consent.DENY,
         actors=None,
@@ -182,8 +199,6 @@ async def withhold(session: Session, record: bytes, header: HeaderFields) -> tup
         not_after=FOREVER,
         conditional=True,
     )
-    condition = Condition(0, instances=list(names), institutions=[anchored_record.author])
-    return await grant_provisions(session, [provision], conditions=[condition])
 
 
 async def _store_conditions(rpc: RpcClient, sealed_conditions: bytes) -> bool:
