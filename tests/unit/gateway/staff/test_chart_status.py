@@ -113,7 +113,7 @@ async def test_the_scope_follows_the_consent_and_no_refusal_is_logged(care: Memo
     async with portal(care, charts, care.south) as call:
         empty = await call(automated=False)
         assert empty["scope"] == {"general": "all", "sensitive": "none"}
-        assert (empty["incomplete"], empty["write_basis"]) == (False, False)
+        assert (empty["incomplete"], empty["write_basis"]) == (False, True)  # The consent is for treatment.
 
         await record(care, care.petra, "DocumentReference", RESTRICTED)
         charts.close_all()
@@ -140,6 +140,7 @@ async def test_the_scope_follows_the_consent_and_no_refusal_is_logged(care: Memo
         charts.close_of(care.petra.identity)
         ended = await call(automated=True)
         assert (ended["mark"], ended["scope"]) == ("", {"general": "none", "sensitive": "none"})
+        assert not ended["write_basis"]
         assert all(all(lines) for lines in await decisions(care))
 
         assert await call(automated=False) == ended
