@@ -10,6 +10,7 @@ ALLOWED = {
     "client/operations/network/history.py": "It defines the released name `certified_events_of`.",
     "client/rpc/batching.py": "It passes its callers' requests on, and stores no position.",
     "gateway/charts/watcher.py": "A revocation closes charts without waiting for the next block.",
+    "gateway/charts/listing.py": "It reads one certified block's anchors, and stores no position.",
     "applications/accounts/client/queries.py": "A binary search reads single events.",
     "applications/accounts/client/statements.py": "It reads the time of the oldest event.",
     "applications/prescription/client/queries.py": "Each move of a token has another subject.",
