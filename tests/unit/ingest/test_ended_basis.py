@@ -8,11 +8,13 @@ import pytest
 
 from consilium.client.operations.charts import charts
 from consilium.client.operations.consent import representation
+from consilium.client.operations.identity import managed
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import corrections, epochs, erasure, records, writing
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import GENERAL, HIV
+from consilium.contracts.people.protection import PROTECTIONS
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue import held_parts
@@ -122,11 +124,15 @@ async def erase_category(hospital, session, category):
     await hospital.care.tick()
 
 
-@pytest.mark.parametrize("category", [HIV, GENERAL])
-async def test_a_managed_account_gets_the_next_key_with_the_next_record(opened, category):
+@pytest.mark.parametrize(("category", "is_protected"), [(HIV, False), (GENERAL, False), (HIV, True)])
+async def test_a_managed_account_gets_the_next_key_with_the_next_record(opened, category, is_protected):
     labels = {"meta": HIV_LABEL} if category == HIV else {}
     async with opened() as hospital:
+        if is_protected:
+            await managed.opt_in(hospital.care.north)
         await hospital.bring(ADA, Change("Observation/7", pulse(61, **labels)))
+        protection = await hospital.care.north.state(PROTECTIONS, managed_session(hospital).identity)
+        assert (protection is not None) == is_protected
         await erase_category(hospital, managed_session(hospital), category)
         batch = await hospital.bring(Change("Observation/8", pulse(70, "8", **labels)))
         assert (await read_own_record(hospital.care.north, batch.records[0])).resource["id"] == "8"

@@ -459,3 +459,30 @@ async def test_an_export_of_selected_records_has_only_those_records_and_their_co
     package.drop(corrected)
     package.repair(care.petra)
     assert "is missing, which corrects" in package.faults()
+
+
+async def test_a_correction_with_an_inherited_standing_is_exported_verified_and_imported(
+    care, tmp_path, monkeypatch
+):
+    def result(value):
+        return observation(value).replace(b'"code"', b'"status": "final", "code"')
+
+    patient, south = care.petra.identity, care.south
+    await writing.order(care.patient, patient, south.identity, south.clock_ms + DAY_MS)
+    (first,) = (await records.import_records(south, patient, [Payload(result(b"118"), HEADER)])).records
+    await care.pass_time(2 * DAY_MS)
+    payloads = [Payload(result(value), HEADER) for value in (b"139", b"7")]
+    correction, unrelated = (await records.import_records(south, patient, payloads)).records
+    await corrections.correct(south, {correction: first})
+    await care.tick()
+    package = await exported(care, tmp_path / "petra")
+    statuses = {entry.record: entry.status for entry in verify(package.folder, package.genesis).records}
+    assert statuses == {
+        first.hex(): "superseded",
+        correction.hex(): "current",
+        unrelated.hex(): "unconfirmed",
+    }
+    monkeypatch.setattr(ceremony, "read_genesis", lambda path: care.harness.genesis)
+    with import_report.read_export(SimpleNamespace(note=[].append), package.folder, Path()) as found:
+        imported = [part.spool.get(place).raw for part in found.parts for place in part.places]
+    assert [raw for raw in imported if b"Observation" in raw] == [result(b"139")]
