@@ -10,14 +10,16 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.appkit import filing
+from consilium.appkit import care, filing
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema(
-    "prescription", legacy="consilium.applications.prescription.database.legacy", after=(filing.STORE,)
+    "prescription",
+    legacy="consilium.applications.prescription.database.legacy",
+    after=(filing.STORE, care.STORE),
 )
 SLIPS: Final = SCHEMA.table(
     "slips",

@@ -21,6 +21,7 @@ from consilium.appkit import (
     Request,
     Response,
     RouteError,
+    care,
     deaths,
     filing,
     hooks,
@@ -421,12 +422,20 @@ async def _issued_status(context: Context, draft: Draft) -> SlipStatus | None:
 async def _record_issued(
     context: Context, dispensing_point: DispensingPoint, draft: Draft, slip_status: SlipStatus
 ) -> Draft:
-    """Save an issued prescription's state, and file it in the chart if the patient has agreed."""
+    """Save an issued prescription's state and care relationship, and file it in the chart if the patient has agreed."""
     await dispensing_point.save(slip_status, account=draft.patient)
     time_ms = await context.session.tip_ms()
     if draft.state != "issued":
         draft = replace(draft, state="issued", until_ms=time_ms + TOKEN_LIFETIME_MS)
-        await _store(context).run(lambda transaction: drafts.put(transaction, draft), write=True)
+
+        def save(transaction: DatabaseTransaction) -> None:
+            drafts.put(transaction, draft)
+            if draft.patient is not None and slip_status.state.state not in ("cancelled", "replaced"):
+                creators = tuple(sorted({draft.text.doctor, context.caller.person}))
+                order = care.Care("order", time_ms, creators=creators)
+                care.note(transaction, draft.patient, chart_entries.resource_id(slip_status), order, time_ms)
+
+        await _store(context).run(save, write=True)
     await _file_if_agreed(context, draft, slip_status, time_ms)
     return draft
 

@@ -30,7 +30,7 @@ from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
 from consilium.contracts.api import classes
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.database import open_database
+from consilium.database import care_relationships, open_database
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
@@ -325,6 +325,28 @@ async def test_a_pharmacist_sees_no_prescription_in_a_category_that_the_patient_
     }
     for token in tokens:
         assert (await town.counter.post(DISPENSE, parameters(token=token))).status == 200
+
+
+async def test_a_prescription_gives_the_other_staff_a_care_relationship_until_it_is_cancelled(
+    town: Any,
+) -> None:
+    patient = await town.practice.patient("Grace", "Hopper")
+    reply = await town.ehr.post(DRAFT, parameters(request=order(patient, town.session.clock_ms)))
+    (task,) = of_type(reply.json, "Task")
+    await signed(town, task)
+
+    def covered_readers() -> list[bool]:
+        with (
+            open_database(town.cluster.nodes[0].config(), town.session.wallet) as database,
+            database.read() as transaction,
+        ):
+            (relationship,) = care_relationships.of_patients(transaction, [patient], 0)[patient]
+        tomorrow_ms = town.session.clock_ms + DAY_MS
+        return [relationship.covers(reader, tomorrow_ms) for reader in (town.ehr.wallet.identity, bytes(16))]
+
+    assert await asyncio.to_thread(covered_readers) == [False, True]
+    await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")
+    assert await asyncio.to_thread(covered_readers) == [False, False]
 
 
 async def test_cancelling_by_token_updates_the_chart(town: Any) -> None:

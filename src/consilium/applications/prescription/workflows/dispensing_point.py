@@ -264,6 +264,7 @@ class DispensingPoint:
         # The chart comes first, because nothing examines a slip again once its saved summary says that it has ended.
         if previous_summary is not None and previous_summary.state != summary.state:
             await self._file_cancellation(status, time_ms)
+            await self._end_relationship(status, owner, time_ms)
         local_name = await self.slips.for_patient(owner).save_summary(
             status.slip, summary, save_full_slip=save_full_slip
         )
@@ -272,6 +273,16 @@ class DispensingPoint:
             await delivery.close_order(store, self.session.identity, status)
             await self._file_reversal(status, owner)
         return local_name, summary
+
+    async def _end_relationship(self, status: SlipStatus, owner: bytes | None, time_ms: int) -> None:
+        """End the care relationship that this institution's prescription created, if it has been cancelled."""
+        if status.state.state == "cancelled" and owner and (store := self.slips.database_store) is not None:
+            from consilium.appkit import care  # Only this case needs the database layer.
+
+            name = chart_entries.resource_id(status)
+            await store.run(
+                lambda transaction: care.note(transaction, owner, name, None, time_ms), write=True
+            )
 
     async def file_dispenses(
         self, status: SlipStatus, dispense_ids: Collection[str], account: bytes | None = None
