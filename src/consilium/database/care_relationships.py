@@ -57,6 +57,7 @@ class Care(NamedTuple):
         end_ms: Its planned or actual end, or None if that is unknown.
         is_finished: Whether the care is over, even if `end_ms` is unknown.
         creators: The ledger ids of the people who reported this state. It gives them no relationship.
+        is_news: Whether the source has only just issued this state, which therefore is not imported history.
     """
 
     kind: CareKind
@@ -64,6 +65,7 @@ class Care(NamedTuple):
     end_ms: int | None = None
     is_finished: bool = False
     creators: tuple[bytes, ...] = ()
+    is_news: bool = False
 
 
 class Period(msgspec.Struct, frozen=True):
@@ -115,12 +117,14 @@ def updated(earlier: CareRelationship | None, care: Care | None, now_ms: int) ->
     if start_ms is None:
         return None
     end_ms = care.end_ms
+    # A transfer shows that a long stay continues, even after its planned end.
+    is_continued = care.kind == "admission" and not care.is_finished and (earlier is not None or care.is_news)
     if end_ms is None and care.is_finished:
         end_ms = (earlier.finished_ms or now_ms) if earlier else start_ms
+    elif is_continued and (end_ms is None or end_ms < now_ms):
+        end_ms = max(start_ms, now_ms) + OPEN_DAYS_MAX[care.kind] * DAY_MS
     elif end_ms is None:
-        # A transfer shows that a long stay continues.
-        is_continued = earlier is not None and care.kind == "admission"
-        end_ms = (max(start_ms, now_ms) if is_continued else start_ms) + OPEN_DAYS_MAX[care.kind] * DAY_MS
+        end_ms = start_ms + OPEN_DAYS_MAX[care.kind] * DAY_MS
     if earlier is None and end_ms < now_ms - LATE_REPORT_MS_MAX:
         return None
     # A wrong or distant end must not give a relationship for years.

@@ -19,7 +19,7 @@ from consilium.database.filings import FOLLOWED_TYPES
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
-from consilium.ingest.matching import care_events
+from consilium.ingest.matching import care_events, recorded_care
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
@@ -77,7 +77,9 @@ class ChartJournal:
         """Synchronise the journal with the chart, apply pending version replacements, and return how many were
         applied. A queued write continues from the cursor in the chart's summary instead of checking every record.
         """
-        has_unfinished_work, summary = await self.database.read_grouped(self._read_state, patient)
+        has_unfinished_work, summary, reports_death = await self.database.read_grouped(
+            self._read_state, patient
+        )
         if has_unfinished_work:
             await self.settle(patient)
         stored_cursor = Cursor.parse(summary.reconciled) if summary and summary.reconciled else None
@@ -88,8 +90,11 @@ class ChartJournal:
             after = stored_cursor
         corrected_count = await self.correct(patient) if has_unfinished_work else 0
         self._durable_cursors.pop(patient, None)
-        if await self._reconcile(patient, wallet, after) and (after is None or stored_cursor is not None):
+        is_complete = await self._reconcile(patient, wallet, after)
+        if is_complete and (after is None or stored_cursor is not None):
             self._durable_cursors[patient] = self._reconciled[patient]
+        if is_complete and reports_death:
+            await asyncio.to_thread(self._journal.forget_unwritten_deaths, patient, self._session.clock_ms)
         return corrected_count
 
     def birth_date(self, patient: bytes) -> str | None:
@@ -239,10 +244,13 @@ class ChartJournal:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    def _read_state(self, patient: bytes) -> tuple[bool, ChartSummary | None]:
-        """Return whether a chart has unsettled imports or pending version replacements, and its summary."""
+    def _read_state(self, patient: bytes) -> tuple[bool, ChartSummary | None, bool]:
+        """Return whether a chart has unsettled imports or pending version replacements, its summary, and whether an
+        import has noted a death.
+        """
         journal = self._journal
-        return bool(journal.unsettled(patient) or journal.corrections(patient)), journal.summary(patient)
+        has_unfinished_work = bool(journal.unsettled(patient) or journal.corrections(patient))
+        return has_unfinished_work, journal.summary(patient), journal.reports_death(patient)
 
     async def _reconcile(self, patient: bytes, wallet: Wallet | None, after: Cursor | None) -> bool:
         """Add the institution's records in a chart to the journal if they are missing from it. Return whether all of
@@ -264,6 +272,7 @@ class ChartJournal:
                     for record_summary, fingerprint in sensitive_records
                 ],
             )
+            await recorded_care.note_missing(self._session, self._journal, patient, missing_records)
             fingerprints = [fingerprint for _, fingerprint in missing_records]
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", fingerprints, {})
         self._reconciled[patient] = cursor

@@ -31,6 +31,7 @@ from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
 from consilium.ingest.driver import ImportDriver
+from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines
 from consilium.ingest.payloads import Prepared, prepare
@@ -100,7 +101,7 @@ async def import_bundle(
         earlier: `sensitive` from the patient's earlier imports.
         again: Record every entry as new, without reading the chart for duplicates and earlier versions.
         node: The folder of the institution's node. Pass it if other sources write to the same chart. The import then
-            takes turns with them, and skips resources that they have already deleted.
+            takes turns with them, skips resources that they have already deleted, and notes care and deaths.
 
     Returns:
         The recorded entries and their categories.
@@ -132,7 +133,10 @@ async def import_bundle(
         return class_map
 
     vaults = [client for client in custodians if client.has_token and client is not session.rpc]
-    async with _known_records(session, patient.identity, node, include_duplicates=again) as existing_records:
+    written: list[DeduplicationResult] = []
+    async with _known_records(
+        session, patient.identity, node, written, include_duplicates=again
+    ) as existing_records:
         job = ChartImport(
             patient.identity,
             parsed_bundle,
@@ -142,6 +146,7 @@ async def import_bundle(
             existing_records=existing_records,
         )
         imported, changes, linked_count, _ = await ImportDriver(session, table, vaults=vaults).record(job)
+        written.append(changes)
     classes_by_record = {payload.record: payload.classes for payload in (*payloads, *changes.payloads)}
     full_result = await _with_skipped(
         session, imported, [payload.record or b"" for payload in payloads], changes.same
@@ -160,16 +165,21 @@ async def import_bundle(
 
 @asynccontextmanager
 async def _known_records(
-    session: Session, patient: bytes, node_folder: Path | None, *, include_duplicates: bool
+    session: Session,
+    patient: bytes,
+    node_folder: Path | None,
+    written: Sequence[DeduplicationResult],
+    *,
+    include_duplicates: bool,
 ) -> AsyncIterator[list[RecordFingerprint]]:
     """Yield the fingerprints of the institution's records in a chart.
 
-    If `node_folder` is given, hold the chart's lease until the block ends.
+    If `node_folder` is given, hold the chart's lease until the block ends, and then note the care in `written`.
     """
     if node_folder is not None:
         from consilium.ingest.shared_chart import leased_chart  # Only this case needs the database layer.
 
-        async with leased_chart(session, node_folder, patient) as fingerprints:
+        async with leased_chart(session, node_folder, patient, written) as fingerprints:
             yield fingerprints
     elif not include_duplicates and (record_summaries := await own_lines(session, patient)):
         await wait_until_visible(session.rpc)

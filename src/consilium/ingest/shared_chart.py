@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -11,6 +11,8 @@ from consilium.client.session import Session
 from consilium.config.layout import node_config
 from consilium.database import open_database
 from consilium.ingest.interrupted_imports import settle_chart
+from consilium.ingest.matching import care_events
+from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import reconcile
@@ -19,9 +21,11 @@ from consilium.ingest.queue.import_leases import import_lease
 
 @asynccontextmanager
 async def leased_chart(
-    session: Session, node: Path, patient: bytes
+    session: Session, node: Path, patient: bytes, written: Sequence[DeduplicationResult] = ()
 ) -> AsyncIterator[list[RecordFingerprint]]:
     """Acquire a patient's import lease, and yield the fingerprints of their chart from the journal and the ledger.
+
+    When the block ends, the care and the deaths in the changes that the caller has added to `written` are noted.
 
     Raises:
         Refused: `config.*`, `database.*` or `rpc.*`.
@@ -36,3 +40,5 @@ async def leased_chart(
                 *await asyncio.to_thread(journal.recorded, patient),
                 *(fingerprint for _, fingerprint in fingerprinted_lines),
             ]
+            for versions in map(care_events.followed_versions, written):
+                await asyncio.to_thread(journal.note_care, patient, versions, b"", session.clock_ms)

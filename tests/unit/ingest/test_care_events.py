@@ -5,14 +5,16 @@ from datetime import UTC, datetime
 import pytest
 
 from consilium.appkit import deaths
+from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import care_relationships, recorded_deaths
 from consilium.database.care_relationships import AFTER_CARE_MS, BEFORE_CARE_MS
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.ingest.matching.care_events import care_of
 from consilium.ingest.queue.api import Change
+from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.queue.pipeline_fixtures import opened as opened
 from tests.unit.ingest.sources import NORA, Sources, export, hl7
 
 NURSE = b"n" * 16
@@ -24,6 +26,11 @@ ADMISSION = {
     "subject": {"reference": "Patient/p100"},
 }
 ORDER = {"resourceType": "ServiceRequest", "status": "active", "intent": "order"}
+
+
+@pytest.fixture
+def database_setting(database_url):
+    return database_url
 
 
 @pytest.fixture
@@ -140,3 +147,104 @@ def test_an_order_from_the_ehr_is_its_requesters_own():
     assert care_of(ORDER | {"requester": {"reference": f"Practitioner/{NURSE.hex()}"}}, 1).creators == (
         NURSE,
     )
+
+
+def hl7_time(days):
+    return f"{time_at(days):%Y%m%d%H%M%S}+0000"
+
+
+def stay_message(event, sent_days, admitted_days, discharged_days=None):
+    """Return a message about an inpatient stay. Its times are days from now."""
+    discharge = "" if discharged_days is None else hl7_time(discharged_days)
+    visit = f"PV1|1|I{'|' * 17}V1{'|' * 25}{hl7_time(admitted_days)}|{discharge}"
+    return hl7(f"ADT^{event}", 1, visit).replace("20260310010000+0000", hl7_time(sent_days))
+
+
+async def is_dead(sources):
+    return await deaths.has_died(sources.session, sources.database, [sources.account()])
+
+
+@pytest.mark.extended
+async def test_todays_transfer_shows_that_a_stay_of_200_days_continues(sources):
+    await send(sources, "mllp", stay_message("A01", -200, -200))
+    assert relationships(sources) == []
+    await send(sources, "mllp", stay_message("A02", 0, -200) + "PV2||||||||||||Rehabilitation\r")
+    assert covering(sources, 60 * DAY_MS) == ["admission"]
+
+
+@pytest.mark.extended
+async def test_a_stay_outlasts_its_planned_end_but_an_old_stay_in_todays_export_is_history(sources):
+    old_stay = ADMISSION | {"id": "old", "period": {"start": time_at(-400).isoformat()}}
+    await send(sources, "file", export(NORA, old_stay | {"meta": {"lastUpdated": time_at(0).isoformat()}}))
+    assert relationships(sources) == []
+    stay = ADMISSION | {"period": {"start": time_at(-60).isoformat(), "end": time_at(-40).isoformat()}}
+    moved = {
+        "meta": {"lastUpdated": time_at(0).isoformat()},
+        "location": [{"location": {"display": "Ward 2"}}],
+    }
+    await send(sources, "connector", NORA, stay, stay | moved)
+    assert covering(sources, 60 * DAY_MS) == ["admission"]
+
+
+@pytest.mark.extended
+async def test_a_cancelled_discharge_that_repeats_its_time_resumes_the_stay(sources):
+    await send(sources, "mllp", stay_message("A01", -5, -5), stay_message("A03", -2, -5, -2))
+    assert covering(sources, 60 * DAY_MS) == []
+    await send(sources, "mllp", stay_message("A13", -1, -5, -2))
+    assert [encounter["status"] for _, encounter in await sources.chart("Encounter")] == ["in-progress"]
+    assert covering(sources, 60 * DAY_MS) == ["admission"]
+
+
+@pytest.mark.extended
+async def test_a_patient_who_is_admitted_at_the_upgrade_has_a_relationship_until_it_is_cancelled(sources):
+    last_week = {"start": time_at(-9).isoformat(), "end": time_at(-7).isoformat()}
+    await send(sources, "mllp", stay_message("A01", -5, -5))
+    await send(sources, "file", export(NORA, ADMISSION | {"status": "finished", "period": last_week}))
+    with sources.database.write() as transaction:
+        for table in (recorded_deaths.PATIENTS, care_relationships.RELATIONSHIPS):
+            transaction.execute(table.delete())
+    session = sources.session
+    await IndexBackfill(
+        sources.journal, Session(session.rpc, session.genesis, session.wallet, clock_ms=wall_ms)
+    ).run()
+    assert covering(sources) == ["admission"]
+    await send(sources, "mllp", stay_message("A11", 0, -5))
+    assert covering(sources) == []
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_node", [True, False])
+async def test_records_that_the_journal_lacks_report_care_and_a_death_and_its_correction(sources, has_node):
+    """The journal lacks the SDK's records, just as it lacks those that are newer than a restored backup."""
+
+    async def write_with_sdk(*resources):
+        await sources.sdk(export(*resources), node=sources.hospital.folder if has_node else None)
+        await sources.drain()
+        if not has_node:
+            await send(sources, "file", export(*resources))  # The import skips these as duplicates.
+
+    await send(sources, "file", export(NORA))
+    stay = ADMISSION | {"period": {"start": time_at(-2).isoformat()}}
+    await write_with_sdk(NORA | {"deceasedBoolean": True}, stay)
+    assert (await is_dead(sources), covering(sources)) == (True, ["admission"])
+    await write_with_sdk(NORA | {"deceasedBoolean": False}, stay | {"status": "cancelled"})
+    assert (await is_dead(sources), covering(sources)) == (False, [])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_repeated", [True, False])
+async def test_a_death_whose_first_import_failed_can_be_corrected(sources, monkeypatch, is_repeated):
+    async def refuse(*arguments, **options):
+        raise Refused("rpc.unreachable", "the node is down")
+
+    death = export(NORA | {"deceasedBoolean": True})
+    await send(sources, "file", export(NORA))
+    with monkeypatch.context() as patch:
+        patch.setattr("consilium.ingest.driver.recording.import_records", refuse)
+        with pytest.raises(Refused, match="unreachable"):
+            await sources.file(death)
+    if is_repeated:
+        await send(sources, "file", death)
+        assert await is_dead(sources)
+    await send(sources, "file", export(NORA | {"deceasedBoolean": False}))
+    assert not await is_dead(sources)

@@ -1,7 +1,7 @@
 """Index the patients whom the import journal knows but the patient index does not.
 
 Earlier releases had no index or fewer terms, and a restore can bring back accounts that are newer than the
-backup's index. A second pass finds the deaths in the Patient records that earlier releases wrote.
+backup's index. A second pass finds the deaths and the current care in the records that earlier releases wrote.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.session import Session
 from consilium.database import recorded_deaths
 from consilium.formats.fhir.patient_details import is_deceased
-from consilium.ingest.matching import patient_index
+from consilium.ingest.matching import patient_index, recorded_care
 from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
@@ -54,7 +54,7 @@ class IndexBackfill:
             )
             for account in accounts:
                 if patient_records := await self._readable_patient_records(account):
-                    await self._database.run(self._note_deaths, account, patient_records)
+                    await self._note_care_and_deaths(account, patient_records)
             self._last_checked_ref = max(map(self._database.patient_ref, accounts), default=None)
 
     async def is_complete(self) -> bool:
@@ -66,7 +66,17 @@ class IndexBackfill:
     async def _index(self, account: bytes) -> None:
         if patient_records := await self._readable_patient_records(account):
             await self._database.run(patient_index.add_recorded, self._database, account, patient_records)
-            await self._database.run(self._note_deaths, account, patient_records)
+            await self._note_care_and_deaths(account, patient_records)
+
+    async def _note_care_and_deaths(self, account: bytes, patient_records: dict[bytes, bytes]) -> None:
+        """Note the deaths last, because their row ends the second pass for an account."""
+        try:
+            await recorded_care.note_current(self._institution, self._journal, account)
+        except Refused as refusal:
+            if is_transient_error(refusal):
+                raise
+            _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
+        await self._database.run(self._note_deaths, account, patient_records)
 
     def _note_deaths(self, account: bytes, patient_records: dict[bytes, bytes]) -> None:
         """Store which records report a death, unless an import or an erasure has come first."""

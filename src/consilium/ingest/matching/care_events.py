@@ -7,7 +7,7 @@ ends the relationship. Duplicates and outdated versions never arrive here, becau
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.client.operations.records.records import Payload
@@ -36,7 +36,8 @@ _ACTIVE_STATUSES: Final = {
     "ServiceRequest": ("active", "on-hold"),
 }
 _FINISHED_STATUSES: Final = ("finished", "fulfilled", "completed", "stopped")
-_FOLLOWED_TYPES: Final = frozenset({"Patient", *_ACTIVE_STATUSES})
+CARE_TYPES: Final = frozenset(_ACTIVE_STATUSES)
+_FOLLOWED_TYPES: Final = CARE_TYPES | {"Patient"}
 _INPATIENT_CLASSES: Final = ("IMP", "ACUTE", "NONAC", "OBSENC", "SS")
 _REFERRAL_CODES: Final = ("3457005", "103696004", "306206005", "44383000")
 """The SNOMED CT codes of a referral, of one to a specialist or to a service, and of one for a consultation."""
@@ -123,6 +124,10 @@ def _note_care(
         resource = parse(payload.raw)
         reported_ms = fingerprint.sent_ms or fingerprint.updated_ms or (now_ms if creator else None)
         care = care_of(resource, reported_ms, creator)
+        # An export may stamp all of its history with today's time, so that time counts only for a changed resource.
+        confirmed_ms = reported_ms if version.earlier or creator else fingerprint.sent_ms
+        if care and confirmed_ms and confirmed_ms >= now_ms - care_relationships.LATE_REPORT_MS_MAX:
+            care = care._replace(is_news=True)
         # A person at the gateway has caused a filed or replayed entry, and could use it to cover their own reads.
         is_creator_unknown = base_in(fingerprint.reference) is not None and not creator
         if resource.get("status") != "unknown" and not (care and is_creator_unknown):
@@ -143,6 +148,24 @@ def _note_death(
         record_ids.add(version.fingerprint.record)
     if stored_ids is None and not record_ids and not is_new_chart:
         return  # Another record of an earlier release may report a death, and the backfill will read it.
+    _store_deaths(transaction, patient, stored_ids, record_ids, now_ms)
+
+
+def forget_unwritten_deaths(
+    transaction: DatabaseTransaction, patient: bytes, written_ids: Collection[bytes], now_ms: int
+) -> None:
+    """Forget the reports of death whose import has failed, because no correction could replace them. This blocks."""
+    if stored_ids := recorded_deaths.records_of(transaction, patient):
+        _store_deaths(transaction, patient, stored_ids, stored_ids.intersection(written_ids), now_ms)
+
+
+def _store_deaths(
+    transaction: DatabaseTransaction,
+    patient: bytes,
+    stored_ids: frozenset[bytes] | None,
+    record_ids: Collection[bytes],
+    now_ms: int,
+) -> None:
     if frozenset(record_ids) != stored_ids:
         recorded_deaths.put(transaction, patient, record_ids)
     if stored_ids and not record_ids:

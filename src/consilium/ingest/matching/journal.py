@@ -323,6 +323,18 @@ class IntakeJournal:
             is_new_chart = not self.has_records(identity)
             care_events.note(transaction, identity, versions, creator, now_ms, is_new_chart=is_new_chart)
 
+    def reports_death(self, identity: bytes) -> bool:
+        """Return whether an import has noted a patient's death."""
+        with self.database.read() as transaction:
+            return bool(recorded_deaths.records_of(transaction, identity))
+
+    def forget_unwritten_deaths(self, identity: bytes, now_ms: int) -> None:
+        """Forget the deaths that only failed imports have noted. The journal must know the whole chart."""
+        with self.database.write() as transaction:
+            self._fence(transaction, self.database.patient_ref(identity))
+            written_ids = {fingerprint.record for fingerprint in self.recorded(identity)}
+            care_events.forget_unwritten_deaths(transaction, identity, written_ids, now_ms)
+
     def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""
         with self.database.read() as transaction:

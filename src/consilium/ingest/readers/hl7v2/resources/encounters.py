@@ -21,6 +21,8 @@ from consilium.ingest.readers.hl7v2.syntax.times import moment
 
 _CLASSES: Final = {"I": "IMP", "O": "AMB", "E": "EMER", "P": "PRENC", "R": "AMB", "B": "IMP"}
 _CANCELLING: Final = frozenset({"A11", "A27", "A38"})
+_CANCELLED_DISCHARGE: Final = "A13"
+"""This event may repeat the time of the discharge that it cancels."""
 _STATUS_BY_EVENT: Final = {"A03": "finished", "A05": "planned", "A14": "planned", "A21": "onleave"}
 _PARTICIPANTS: Final = {7: "ATND", 8: "REF", 9: "CON", 17: "ADM"}
 
@@ -29,7 +31,8 @@ def encounter(pv1: Segment, pv2: Segment | None, event: str) -> Json | None:
     """Convert a visit, or return None if it has neither a known patient class nor a visit number."""
     if pv1.peek(2).upper() not in _CLASSES and not pv1.peek(19, part=1):
         return None
-    patient_class, end = pv1.text(2).upper(), moment(pv1, 45)
+    patient_class = pv1.text(2).upper()
+    end = None if event == _CANCELLED_DISCHARGE else moment(pv1, 45)
     description = "" if pv2 is None else pv2.lines(12)
     return without_empty(
         resourceType="Encounter",
