@@ -11,6 +11,7 @@ A letter that describes a topic without naming it gets the category from two dif
 from __future__ import annotations
 
 import re
+import unicodedata
 from typing import Final
 
 from consilium.ingest.classification.word_list import letter_lexicon, letter_words
@@ -28,6 +29,7 @@ _LIST_SEPARATOR: Final = re.compile(
 _ALTERNATIVE: Final = re.compile(r"\b(?:or|nor|oder|ou|ni|o|né|nem)\b", re.IGNORECASE)
 _LIST_DENIAL: Final = re.compile(r"den|neg|nieg", re.IGNORECASE)
 _ITEM_WORDS_MAX: Final = 5
+_LIGATURE: Final = re.compile(r"[\ufb00-\ufb06]")
 _DIVIDED_WORD: Final = re.compile(r"(?<![^\W\d_])([^\W\d_]++)\n(?=([^\W\d_]++))")
 _JOINED_CHARS_MIN: Final = 6
 """Two short words often spell an abbreviation by accident."""
@@ -36,6 +38,7 @@ _CUT_LINES_MIN: Final = 3
 
 def letter_categories(text: str) -> dict[int, str]:
     """Map each sensitivity category of a letter's text to the keyword that shows it. This is CPU-heavy."""
+    text = _LIGATURE.sub(lambda ligature: unicodedata.normalize("NFKC", ligature[0]), text)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     categories = _search_prose(text)
     # Some systems cut a text into lines of equal length, even within a word.
