@@ -11,7 +11,7 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.charts import allergy, document, import_chart, open_document
+from tests.portal.charts import PATIENT, allergy, document, import_chart, open_document
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
@@ -67,3 +67,40 @@ async def test_a_patient_withholds_one_letter(two_nodes, visitor) -> None:
         await doctor.turn_to(f"chart/{ada.identity.hex()}")
         await open_document(doctor.page, "Referral")
         assert await doctor.page.get_by_text("Wrist letter").or_(doctor.page.locator(".refusal")).count() == 0
+
+
+async def test_withholding_a_report_also_withholds_the_result_with_its_text(two_nodes, visitor) -> None:
+    cluster, page, ada = two_nodes, visitor.page, two_nodes.patient
+    result_id = "5e0b1c52-7d55-4c0e-9a57-3f1f4c1a2b01"
+    common = {"status": "final", "subject": PATIENT, "effectiveDateTime": "2026-03-10"}
+    result = {
+        "resourceType": "Observation",
+        "id": result_id,
+        "code": {"text": "Findings"},
+        "valueString": "Old fracture",
+    }
+    report = {
+        "resourceType": "DiagnosticReport",
+        "code": {"text": "Wrist X-ray"},
+        "result": [{"reference": f"urn:uuid:{result_id}"}],
+    }
+    await import_chart(cluster, allergy("Penicillin"), result | common, report | common)
+    clinic = cluster.session(1)
+    await sdk.consent.grant(ada, clinic.identity, ["TREAT"], not_after_ms=await ada.tip_ms() + DAY_MS)
+
+    async def shared_content() -> bytes:
+        await cluster.wait_level()
+        chart = await sdk.charts.read_chart(clinic, cluster.clients, "TREAT", ada.identity)
+        return b"".join(bytes(record.payload) for record in chart)
+
+    assert b"Old fracture" in await shared_content()
+    await visitor.log_in(cluster, ada.wallet, "records/results")
+    line = page.locator("cs-entry:visible", has=page.locator("summary", has_text="Wrist X-ray")).first
+    await line.locator("summary").first.get_by_text("Wrist X-ray").click()
+    await line.get_by_role("button", name="Withhold this record").last.click()
+    await page.get_by_role("dialog").get_by_role("button", name="Withhold it").click()
+    await page.get_by_text("This record is withheld.").wait_for()
+    content = await shared_content()
+    assert b"Penicillin" in content
+    assert b"Wrist X-ray" not in content
+    assert b"Old fracture" not in content

@@ -12,6 +12,13 @@ function namesOf({ fullUrl, resource }: SourceRecord): string[] {
   return [fullUrl ?? "", resource.id ? `${resource.resourceType}/${String(resource.id)}` : ""].filter(Boolean);
 }
 
+/** Returns a report's results, which hold its text if it arrived as an HL7 v2 message. */
+function resultsOf(report: SourceRecord, records: readonly SourceRecord[]): SourceRecord[] {
+  const results = Array.isArray(report.resource.result) ? (report.resource.result as { reference?: string }[]) : [];
+  const references = new Set(results.map(({ reference }) => reference));
+  return records.filter((record) => namesOf(record).some((name) => references.has(name)));
+}
+
 class WithholdElement extends SourceElement {
   static override properties = { entry: { attribute: false }, withheldId: { state: true } };
 
@@ -29,7 +36,7 @@ class WithholdElement extends SourceElement {
   async #withhold(): Promise<void> {
     const { source, entry } = this;
     const files = source.records.filter(({ recordId }) => entry.attachments.some((attachment) => attachment.recordId === recordId));
-    const names = [...new Set([entry.record, ...files].flatMap(namesOf))];
+    const names = [...new Set([entry.record, ...files, ...resultsOf(entry.record, source.records)].flatMap(namesOf))];
     const isDone = await sign({
       title: t("withhold.button"),
       button: t("withhold.confirm"),

@@ -79,7 +79,7 @@ export default {
   "withhold.button": "Diesen Eintrag zurückhalten",
   "withhold.confirm": "Zurückhalten",
   "withhold.warning": "Sicherheitswarnungen übersehen diesen Eintrag dann. Zum Beispiel könnte eine Ärztin ein Medikament verordnen, vor dem dieser Eintrag warnt.",
-  "withhold.effect": "Andere Krankenhäuser und Praxen können ihn nicht mehr lesen und sehen, dass Ihre Akte unvollständig ist. Sie, Ihre Vertretung, die verfassende Einrichtung und Notfallpersonal können ihn weiter lesen. Andere Einträge können dasselbe erwähnen.",
+  "withhold.effect": "Andere Krankenhäuser und Praxen können ihn nicht mehr lesen und sehen, dass Ihre Akte unvollständig ist. Sie, Ihre Vertretung, die verfassende Einrichtung und Notfallpersonal können ihn weiter lesen. Andere Einträge können dasselbe erwähnen, ebenso die ursprüngliche Nachricht aus dem System des Krankenhauses. Eine Kopie in einem verknüpften Konto müssen Sie gesondert zurückhalten.",
   "withhold.done": "Dieser Eintrag wird zurückgehalten.",
   "withhold.undo": "Bei Ihren Einwilligungen können Sie das rückgängig machen.",
   "release.done": "Freigegeben. Wer die allgemeinen Unterlagen lesen darf, kann jetzt auch dieses Dokument lesen.",

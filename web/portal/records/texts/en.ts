@@ -79,7 +79,7 @@ export default {
   "withhold.button": "Withhold this record",
   "withhold.confirm": "Withhold it",
   "withhold.warning": "Safety alerts will miss this record. For example, a doctor could prescribe a medicine that this record warns against.",
-  "withhold.effect": "Other hospitals and practices can no longer read it, and they will see that your chart is incomplete. You, the people who act for you, its author and emergency staff can still read it. Other records may mention the same facts.",
+  "withhold.effect": "Other hospitals and practices can no longer read it, and they will see that your chart is incomplete. You, the people who act for you, its author and emergency staff can still read it. Other records may mention the same facts, and so may the original message from the hospital's system. You must withhold a copy in a linked account separately.",
   "withhold.done": "This record is withheld.",
   "withhold.undo": "You can undo this among your consents.",
   "release.done": "Released. Everyone who may read the general records can now read this document.",
