@@ -26,7 +26,7 @@ FORBIDDEN = (
 """Each row holds the description of a violation, an object, and the names of its functions that commit it."""
 ADVICE = (
     "Tests of the default tier must not do that. Use the in-memory network, or mark the test or its module with "
-    "`pytest.mark.integration` (docs/internals/testing.md)."
+    "`pytest.mark.integration` (CONTRIBUTING.md)."
 )
 VIOLATIONS = pytest.StashKey[list[str]]()
 

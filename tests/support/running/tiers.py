@@ -1,6 +1,6 @@
 """A pytest plugin that assigns every test to exactly one tier, and selects and orders the tests of a run.
 
-docs/internals/testing.md describes the tiers.
+CONTRIBUTING.md describes the tiers.
 """
 
 from __future__ import annotations
