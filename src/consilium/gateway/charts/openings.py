@@ -401,7 +401,8 @@ class Openings:
         """Read like `Opening.read`, and continue the requester's unfinished opening if there is one."""
         self.close_ended()
         key = (requester.cache_key, patient)
-        opening = self._openings[key] = self._openings.pop(key, None) or Opening(
+        earlier_opening = self._openings.pop(key, None)
+        opening = self._openings[key] = earlier_opening or Opening(
             requester, patient, institution, self._custodians, self._clock_ms(), self.on_progress
         )
         try:

@@ -56,7 +56,8 @@ def search(
 ) -> Matches:
     """Return at most `rows_max` accesses of a period, and as many of the flags to which the matches contribute."""
     with database.read() as transaction:
-        access_filters, day_filters = [], []
+        access_filters: list[sa.ColumnElement[bool]] = []
+        day_filters = []
         if person is not None:
             readers = _reader_keys(transaction, person, period)
             access_filters.append(ACCESSES.c.reader.in_(readers))

@@ -244,9 +244,9 @@ def _update_days(transaction: DatabaseTransaction, changed_accesses: Iterable[Ac
     for (reader, day_ms), institution in institutions.items():
         key = keys[reader]
         slots = {"first_slot": day_ms // SLOT_MS, "last_slot": (day_ms + DAY_MS - 1) // SLOT_MS}
-        charts, unrelated, denials = transaction.execute(_DAY_COUNTS, {"of": key, **slots}).one()
+        count_row = transaction.execute(_DAY_COUNTS, {"of": key, **slots}).one()
         day = days.get((key, day_ms)) or {"person": transaction.pack(None, (reader, institution))}
-        counts = {"charts": charts, "unrelated": unrelated, "denials": denials}
+        counts = dict(zip(("charts", "unrelated", "denials"), count_row, strict=True))
         days[key, day_ms] = {**day, "reader": key, "day_ms": day_ms, **counts}
     changed_rows, first_day_ms = [], min(days_ms)
     for (key, day_ms), day in days.items():

@@ -112,7 +112,8 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
         named_ids = [reader for reader, name in names.items() if person_query in name.casefold()]
         person = Person(named_ids, "".join(person_query.split()))
     database = context.database
-    if patient and await database.query(access_search.erased_among, database, [patient]):
+    erased_patients = await database.query(access_search.erased_among, database, [patient] if patient else [])
+    if patient and erased_patients:
         openings, is_complete = await _openings_on_ledger(context, status, period, patient)
         found = [accesses.combine(parts) for parts in reversed(openings)]
         found = [access for access in found if person is None or person.matches(access.reader)]

@@ -336,7 +336,7 @@ class WriteStore:
             for resource_id, resource_type in deferred.items()
             if resource_type not in _FILED_TYPES
         }
-        return frozenset(key for key, resource in version_rows if resource in resources)
+        return frozenset(row.version for row in version_rows if row.resource in resources)
 
     def expired(self, now_ms: int) -> list[AcceptedVersion]:
         """Return a batch of the versions whose retention time has passed."""

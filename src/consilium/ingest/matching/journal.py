@@ -352,11 +352,11 @@ class IntakeJournal:
         bundle_by_hash = {self._bundle(bundle_id): bundle_id for bundle_id in bundle_ids}
         by_bundle: dict[bytes, list[RecordFingerprint]] = {}
         with self.database.read() as transaction:
-            for packed, bundle_hash in transaction.execute(
+            for row in transaction.execute(
                 _FINISHED_BUNDLES, {"of": self.database.patient_ref(identity)}
             ).all():
-                fingerprints = transaction.unpack(packed, list[RecordFingerprint])
-                by_bundle.setdefault(bundle_by_hash.get(bundle_hash, b""), []).extend(fingerprints)
+                fingerprints = transaction.unpack(row[0], list[RecordFingerprint])
+                by_bundle.setdefault(bundle_by_hash.get(row.bundle, b""), []).extend(fingerprints)
         return by_bundle
 
     def patient_records(self, identity: bytes) -> set[bytes]:
