@@ -6,7 +6,7 @@ reader's row of DAYS. The functions here block, and raise Refused `database.*`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any, Final
 
@@ -148,7 +148,7 @@ def add(transaction: DatabaseTransaction, parts: Sequence[Part], releases: Seque
         )
     transaction.insert(PARTS, rows)
     changed_positions = {row["access"] for row in rows} | _add_releases(transaction, releases)
-    _update_days(transaction, _update_accesses(transaction, changed_positions))
+    _update_accesses(transaction, changed_positions)
 
 
 def discard_blocks(transaction: DatabaseTransaction, first_height: int) -> None:
@@ -162,9 +162,9 @@ def discard_blocks(transaction: DatabaseTransaction, first_height: int) -> None:
             return
         positions = [row.position for row, _ in discarded]
         transaction.execute(PARTS.delete().where(PARTS.c.position.in_(positions)))
-        transaction.execute(ACCESSES.delete().where(ACCESSES.c.position.in_(positions)))
-        remaining_accesses = _update_accesses(transaction, {row.access for row, _ in discarded})
-        _update_days(transaction, [*remaining_accesses, *(part.access for _, part in discarded)])
+        _update_accesses(
+            transaction, {row.access for row, _ in discarded}, [part.access for _, part in discarded]
+        )
 
 
 def _opening_key(database: Database, access: Access) -> bytes | None:
@@ -198,8 +198,10 @@ def _add_releases(transaction: DatabaseTransaction, releases: Sequence[Release])
     return {row.access for row in rows}
 
 
-def _update_accesses(transaction: DatabaseTransaction, positions: Collection[int]) -> list[Access]:
-    """Derive the accesses at these positions from their parts, and store and return them."""
+def _update_accesses(
+    transaction: DatabaseTransaction, positions: Collection[int], discarded: Iterable[Access] = ()
+) -> None:
+    """Derive the accesses at these positions from their parts, delete those without any, and update their days."""
     database, rows, updated_accesses = transaction.database, [], []
     for position, parts in parts_of(transaction, positions).items():
         access = accesses.combine(parts)
@@ -220,17 +222,33 @@ def _update_accesses(transaction: DatabaseTransaction, positions: Collection[int
                 "value": transaction.pack(owner, access),
             }
         )
-    transaction.upsert(ACCESSES, rows)
-    return updated_accesses
-
-
-def _update_days(transaction: DatabaseTransaction, changed_accesses: Iterable[Access]) -> None:
-    """Count the days of these accesses again, and update the baselines of the days that follow them."""
     institutions = {
         (access.reader, access.time_ms // DAY_MS * DAY_MS): access.institution
-        for access in changed_accesses
+        for access in (*updated_accesses, *discarded)
         if access.institution  # Patients, relatives and guests have no employer.
     }
+    earlier_counts = {reader_day: _count_day(transaction, *reader_day) for reader_day in institutions}
+    if empty_positions := set(positions) - {row["position"] for row in rows}:
+        transaction.execute(ACCESSES.delete().where(ACCESSES.c.position.in_(empty_positions)))
+    transaction.upsert(ACCESSES, rows)
+    _update_days(transaction, institutions, earlier_counts)
+
+
+def _count_day(transaction: DatabaseTransaction, reader: str, day_ms: int) -> dict[str, int]:
+    slots = {"first_slot": day_ms // SLOT_MS, "last_slot": (day_ms + DAY_MS - 1) // SLOT_MS}
+    row = transaction.execute(_DAY_COUNTS, {"of": reader_key(transaction.database, reader), **slots}).one()
+    return dict(zip(("charts", "unrelated", "denials"), row, strict=True))
+
+
+def _update_days(
+    transaction: DatabaseTransaction,
+    institutions: Mapping[tuple[str, int], str],
+    earlier_counts: Mapping[tuple[str, int], Mapping[str, int]],
+) -> None:
+    """Update the counts of some readers' days, and the baselines of the days that follow them.
+
+    A stored count changes only by the difference from `earlier_counts`, because it also includes erased patients.
+    """
     if not institutions:
         return
     keys = {reader: reader_key(transaction.database, reader) for reader, _ in institutions}
@@ -242,11 +260,13 @@ def _update_days(transaction: DatabaseTransaction, changed_accesses: Iterable[Ac
     }
     days = dict(stored_days)
     for (reader, day_ms), institution in institutions.items():
-        key = keys[reader]
-        slots = {"first_slot": day_ms // SLOT_MS, "last_slot": (day_ms + DAY_MS - 1) // SLOT_MS}
-        count_row = transaction.execute(_DAY_COUNTS, {"of": key, **slots}).one()
-        day = days.get((key, day_ms)) or {"person": transaction.pack(None, (reader, institution))}
-        counts = dict(zip(("charts", "unrelated", "denials"), count_row, strict=True))
+        key, counts = keys[reader], _count_day(transaction, reader, day_ms)
+        if (day := days.get((key, day_ms))) is None:
+            day = {"person": transaction.pack(None, (reader, institution))}
+        else:
+            counts = {
+                name: day[name] + counts[name] - earlier_counts[reader, day_ms][name] for name in counts
+            }
         days[key, day_ms] = {**day, "reader": key, "day_ms": day_ms, **counts}
     changed_rows, first_day_ms = [], min(days_ms)
     for (key, day_ms), day in days.items():

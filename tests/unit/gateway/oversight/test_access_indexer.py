@@ -229,6 +229,18 @@ async def test_an_erasure_deletes_a_patients_rows_and_later_events_do_not_bring_
     assert [row.patient for row in search(database).accesses] == [BEN.hex()]
 
 
+async def test_a_later_access_on_the_same_day_keeps_the_counts_of_an_erased_patient(node, indexer, database):
+    node.decide(ADA)
+    await indexer.run()
+    database.erase(ADA, [access_tables.SCHEMA])
+    node.decide(BEN)
+    await indexer.run()
+    assert flag_counts(database) == [("relationship", 2)]
+    node.recover(1)
+    await indexer.run()
+    assert flag_counts(database) == [("relationship", 1)]
+
+
 async def test_a_care_relationship_of_a_linked_account_prevents_the_flag(node, indexer, database):
     database.prepare(care_relationships.SCHEMA)
     with database.write() as transaction:
