@@ -28,6 +28,7 @@ from consilium.contracts.people import credentials, identity, online_keys
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
+from consilium.node.membership.keys.expiring_entries import ExpiringEntries
 from consilium.node.stores.state_scan import Row, search
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import read_bounded
@@ -39,7 +40,7 @@ LIFE_PARTS: Final = 4
 CHAIN_BYTES_MAX: Final = 256 * 1024
 REFRESH_EVERY_S: Final = 60.0
 SEARCH_EVERY_S: Final = 3_600.0
-"""The interval between credential searches, which scan the whole state."""
+"""The interval between credential searches. Only the first one scans the whole state."""
 LISTED_MAX: Final = 32
 CERTIFICATE: Final = "certificate"
 ERASURE: Final = "erasure"
@@ -146,10 +147,13 @@ def of_online_keys(state: StateReader, institution: bytes) -> Iterator[ExpiringI
         yield ExpiringItem(ONLINE_KEY, key.key.hex(), detail, key_entry.added_ms, key.not_after)
 
 
-async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[ExpiringItem]:
-    """Return the latest credential of each kind and holder for the institution and its staff.
+async def of_credentials(
+    chain: ChainStore, institution: bytes, tip_ms: int, entries: ExpiringEntries | None = None
+) -> list[ExpiringItem]:
+    """Return the latest credential of each kind and holder for the institution and its staff, and the pending erasures
+    that the institution may contest.
 
-    This scans the whole state, so it also returns the pending erasures that the institution may contest.
+    This scans the whole state, unless `entries` has served an earlier call.
     """
 
     def select(rows: Iterator[Row]) -> Iterator[tuple[object, ExpiringItem]]:
@@ -159,7 +163,7 @@ async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> 
             if key[:1] == keys.ERASURE and (item := of_erasure(chain.state, key[1:], institution, tip_ms)):
                 yield key, item
 
-    keyed_items = await search(chain, select)
+    keyed_items = await (search(chain, select) if entries is None else entries.search(tip_ms, select))
     return list(dict(sorted(keyed_items, key=lambda pair: pair[1].ends_ms)).values())
 
 
@@ -262,7 +266,7 @@ class ExpiryWatch:
         return seconds_by_kind
 
     async def run(self) -> None:
-        """Refresh the list until cancelled. The credential search can take many minutes, so it runs separately."""
+        """Refresh the list until cancelled. The credential search runs separately, because its first scan is slow."""
         async with asyncio.TaskGroup() as group:
             if self._institution is not None:
                 group.create_task(self._search(self._institution))
@@ -274,8 +278,11 @@ class ExpiryWatch:
                         await self._search_finished.wait()
 
     async def _search(self, institution: bytes) -> None:
+        entries = ExpiringEntries(self._chain, AHEAD_MS)
+
         async def search() -> None:
-            self._credentials = await of_credentials(self._chain, institution, self._chain.tip.time_ms)
+            tip_ms = self._chain.tip.time_ms
+            self._credentials = await of_credentials(self._chain, institution, tip_ms, entries)
             self._search_finished.set()
 
         await periodically(SEARCH_EVERY_S, search)

@@ -63,7 +63,7 @@ class Chain:
 
     @property
     def tip(self) -> Any:
-        return SimpleNamespace(time_ms=self._world.time_ms)
+        return SimpleNamespace(time_ms=self._world.time_ms, height=0)
 
     def state_rows(self, after, limit) -> Any:
         return [(b"", key, value) for key, value in self._world.state.values.items()]
