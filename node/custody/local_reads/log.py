@@ -27,7 +27,7 @@ from consilium.contracts.access.readings import FIRST, LINES_PER_BATCH_MAX, Read
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
-from consilium.ledger.merkle import InclusionProof, inclusion_proof, merkle_root
+from consilium.ledger.merkle import merkle_root
 from consilium.node.stores import signed_chain
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue
@@ -166,8 +166,8 @@ class OwnReadingLog:
 
         return bisect_left(range(self.count + 1), True, lo=1, key=is_recent)
 
-    def proof(self, sequence: int, batch: ReadingBatch) -> InclusionProof:
-        """Return an entry's inclusion proof in a commitment. Raises Refused `readings.bad_log` on a mismatch."""
+    def committed_hashes(self, batch: ReadingBatch) -> list[bytes]:
+        """Return the hashes of a commitment's entries. Raises Refused `readings.bad_log` on a mismatch."""
         hashes = [
             self.line(entry_sequence).entry.hash
             for entry_sequence in range(batch.first, batch.first + batch.count)
@@ -175,7 +175,7 @@ class OwnReadingLog:
         if merkle_root(hashes) != batch.root:
             entry_label = f"an entry from {batch.first} to {batch.first + batch.count - 1}"
             raise Refused("readings.bad_log", f"{entry_label} does not match the ledger's commitment")
-        return inclusion_proof(hashes, sequence - batch.first)
+        return hashes
 
     def check(self, is_batch_end: Callable[[int], bool]) -> None:
         """Verify every stored entry, record the first invalid one, and count the missing ones.

@@ -37,7 +37,7 @@ from consilium.contracts.writing import standing, writing
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
-from consilium.ledger.merkle import InclusionProof
+from consilium.ledger.merkle import InclusionProof, inclusion_proof
 from consilium.ledger.state import StateReader
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.runtime.clock import NodeClock
@@ -221,8 +221,10 @@ class LocalReadService:
         )
         self.require_signed(patient, key, request_ms, digest, signature)
         log_records = self.log.entries_about(patient, after, LINES_PER_ANSWER_MAX)
+        hashes_by_batch: dict[int, list[bytes]] = {}
         return [
-            ProvedReading(log_record, *self.proof_of(log_record.entry.sequence)) for log_record in log_records
+            ProvedReading(log_record, *self.proof_of(log_record.entry.sequence, hashes_by_batch))
+            for log_record in log_records
         ]
 
     def require_signed(
@@ -247,13 +249,21 @@ class LocalReadService:
         batch = self._batch(self._batch_of(sequence, state), state)
         return sequence == batch.first + batch.count - 1
 
-    def proof_of(self, sequence: int) -> tuple[int | None, InclusionProof | None]:
-        """Return the number of an entry's commitment and its proof in it. Both are None until it is committed."""
+    def proof_of(
+        self, sequence: int, hashes_by_batch: dict[int, list[bytes]]
+    ) -> tuple[int | None, InclusionProof | None]:
+        """Return the number of an entry's commitment and its proof in it. Both are None until it is committed.
+
+        Calls that share `hashes_by_batch` read each commitment's entries only once.
+        """
         state = self._state()
         if sequence > readings.log_of(state, self.institution).lines:
             return None, None
         batch_number = self._batch_of(sequence, state)
-        return batch_number, self.log.proof(sequence, self._batch(batch_number, state))
+        batch = self._batch(batch_number, state)
+        if batch_number not in hashes_by_batch:
+            hashes_by_batch[batch_number] = self.log.committed_hashes(batch)
+        return batch_number, inclusion_proof(hashes_by_batch[batch_number], sequence - batch.first)
 
     def _batch_of(self, sequence: int, state: StateReader) -> int:
         """Return the number of the last batch that starts at or before this entry."""

@@ -333,7 +333,8 @@ class PatientDataService:
         from consilium.node.services.patient_data import tables
 
         entries = list(tables.entries_of(transaction, patient))
-        yield from (self._with_proof(*entry_and_sequence) for entry_and_sequence in entries[after:])
+        hashes_by_batch: dict[int, list[bytes]] = {}
+        yield from (self._with_proof(entry, sequence, hashes_by_batch) for entry, sequence in entries[after:])
         logged_disclosures = {entry.disclosure for entry, _ in entries}
         accounting_hooks = (hooks.account for hooks in plugins.privacy_hooks().values() if hooks.account)
         app_disclosures = dict.fromkeys(
@@ -346,7 +347,9 @@ class PatientDataService:
         ]
         yield from map(ProvedDisclosure, unlogged_disclosures[max(0, after - len(entries)) :])
 
-    def _with_proof(self, entry: DisclosureEntry, sequence: int) -> ProvedDisclosure:
+    def _with_proof(
+        self, entry: DisclosureEntry, sequence: int, hashes_by_batch: dict[int, list[bytes]]
+    ) -> ProvedDisclosure:
         """Return a disclosure entry with its signed leaf from the hash-chained log and its inclusion proof, unless a
         restore of the node's stores has lost them.
         """
@@ -354,7 +357,9 @@ class PatientDataService:
         if (leaf := self._leaf(entry, sequence)) is None:
             return without_proof
         try:
-            return ProvedDisclosure(entry.disclosure, entry, leaf, *self._reads.proof_of(sequence))
+            return ProvedDisclosure(
+                entry.disclosure, entry, leaf, *self._reads.proof_of(sequence, hashes_by_batch)
+            )
         except Refused as refusal:
             if refusal.code != "readings.bad_log":
                 raise

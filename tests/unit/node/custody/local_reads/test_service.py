@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -27,6 +27,7 @@ from consilium.contracts.access.consent import Provision
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.ledger.merkle import inclusion_proof, merkle_root
 from consilium.node.custody.local_reads import service as desks
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.node.custody.local_reads.service import CLOCK_MS_MAX, LocalReadService
@@ -167,6 +168,29 @@ async def test_the_institution_reads_only_with_the_nodes_key_and_for_treatment(c
 async def test_an_erased_record_cannot_be_read(clinic: Clinic) -> None:
     await erasure.request(clinic.care.patient, "objected", record_ids=[clinic.record])
     assert clinic.refused(clinic.asked()) == "erasure.erased"
+
+
+async def test_the_proofs_of_one_answer_read_their_commitment_once(clinic: Clinic) -> None:
+    care, desk = clinic.care, clinic.desk
+    for purpose in ("TREAT", "HOPERAT"):
+        desk.open(clinic.asked(purpose=purpose))
+    hashes = [desk.log.line(sequence).entry.hash for sequence in (1, 2)]
+    await care.north.act(
+        "readings.commit", readings.CommitReadings(readings.FIRST, hashes[-1], 2, merkle_root(hashes))
+    )
+    patient, now_ms = care.petra, care.node.clock.now_ms()
+    digest = look_digest(
+        chain_id=care.harness.chain_id,
+        institution=desk.institution,
+        patient=patient.identity,
+        asked_ms=now_ms,
+    )
+    with patch.object(
+        OwnReadingLog, "committed_hashes", autospec=True, side_effect=OwnReadingLog.committed_hashes
+    ) as read:
+        lines = desk.lines(patient.identity, patient.signing.public, now_ms, patient.signing.sign(digest), 0)
+    assert [line.proof for line in lines] == [inclusion_proof(hashes, index) for index in (0, 1)]
+    assert read.call_count == 1
 
 
 async def test_only_the_patient_sees_the_log_entries(clinic: Clinic) -> None:
