@@ -20,6 +20,8 @@ from consilium.runtime.retry import Retry
 
 EVENTS_PER_CALL: Final = 1_000
 VISIBLE_TIMEOUT_S: Final = 60.0
+IDLE_BLOCKS_MAX: Final = 256
+"""After this many blocks without a matching event, `EventCursor.read` moves its position past them."""
 
 
 class Bookmark(NamedTuple):
@@ -104,7 +106,7 @@ class EventCursor:
         self._subject = subject
         self._save = save
         self.position: Cursor = Cursor.parse(after) if isinstance(after, str) else after or BEFORE_ALL
-        """The position of the last handled event."""
+        """The position up to which all events have been handled."""
 
     @classmethod
     async def from_now(
@@ -116,15 +118,19 @@ class EventCursor:
     async def read(self) -> AsyncIterator[EventAt]:
         """Yield the events that are certified now, then stop.
 
+        The position also passes a long series of blocks without a match, so that no later call searches it again.
+
         Raises:
             Refused: `rpc.behind` if no node has reached the stored position, and other `rpc.*` codes.
         """
         height = await self._certified_height()
         async for event in events_of(self._rpc, self._kinds, self._subject, self.position):
             if event.cursor.height > height:
-                return
+                break
             yield event
-            await self._advance(event)
+            await self._advance(event.cursor)
+        if height - self.position.height > IDLE_BLOCKS_MAX:
+            await self._advance(Cursor(height + 1, -1))
 
     async def peek(self, limit: int) -> list[EventAt]:
         """Return up to `limit` of the next certified events, without handling them. Raises as `read` does."""
@@ -145,16 +151,16 @@ class EventCursor:
                     visible_height = event.cursor.height
                     await wait_until_visible(self._rpc, height=visible_height)
                 yield event
-                await self._advance(event)
+                await self._advance(event.cursor)
 
     async def _certified_height(self) -> int:
         # A position with index -1 lies before a block that need not exist yet.
         return await self._rpc.certified_height(self.position.height if self.position.index >= 0 else 0)
 
-    async def _advance(self, event: EventAt) -> None:
+    async def _advance(self, position: Cursor) -> None:
         if self._save is not None:
-            await self._save(str(event.cursor))
-        self.position = event.cursor
+            await self._save(str(position))
+        self.position = position
 
 
 async def wait_until_visible(

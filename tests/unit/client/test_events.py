@@ -82,6 +82,17 @@ async def test_an_event_is_read_once_it_is_certified():
         assert cursor.position == Cursor(5, 0)
 
 
+async def test_a_position_passes_many_blocks_without_a_match_but_no_uncertified_event(monkeypatch):
+    monkeypatch.setattr(events, "IDLE_BLOCKS_MAX", 1)
+    node = Replica(8)
+    async with served(node) as running, RpcClient(running.url) as rpc:
+        cursor = EventCursor(rpc, KINDS)
+        assert await positions(cursor.read()) == ["3.0", "3.1", "5.0"]
+        assert cursor.position == Cursor(8, -1)
+        node.move(9)
+        assert await positions(cursor.read()) == ["8.0"]
+
+
 async def test_a_stored_position_resumes_with_the_event_that_was_not_handled(tmp_path):
     stored = tmp_path / "position"
 

@@ -64,6 +64,8 @@ async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
             unread_claims[object_id] = None
     changed_claims = unread_claims | changed_claims  # The unread claims are the older ones.
     if not changed_claims and not claims_by_payment:
+        if cursor.position != bookmark.position:
+            await database.save_sync_result({}, {}, str(bookmark.at(cursor.position)), {}, ())
         return sync_result
     states = dict(zip(changed_claims, await client.look(session, list(changed_claims)), strict=True))
     billing = Billing(session, database)

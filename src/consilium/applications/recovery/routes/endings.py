@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import dataclass, field
+
 import msgspec
 
 from consilium.appkit import Context, Request, Response
 from consilium.applications.recovery.routes.patients import Id, require_own_patient
-from consilium.client import CertifiedState, Session, events_of
+from consilium.client import Bookmark, CertifiedState, Session, events_of
 from consilium.contracts.api import guardianship
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
@@ -35,6 +38,15 @@ class PendingEnding(msgspec.Struct, frozen=True):
     is_ours: bool
 
 
+@dataclass(slots=True)
+class _WatchedRequests:
+    """The time at which the latest request lapses, by patient and guardian, for the events up to `bookmark`."""
+
+    bookmark: str | None = None
+    lapse_times_ms: dict[tuple[bytes, bytes], int] = field(default_factory=dict)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
 async def end(context: Context, request: Request) -> Response:
     """Ask to end the guardianship of one of the institution's patients, or confirm another institution's request."""
     session = context.session
@@ -47,12 +59,7 @@ async def end(context: Context, request: Request) -> Response:
 
 async def worklist(context: Context, request: Request) -> Response:
     """List the network's requests to end a guardianship that wait for a second institution."""
-    session, now_ms = context.session, await context.session.tip_ms()
-    guardianships: dict[tuple[bytes, bytes], None] = {}
-    async for logged_event in events_of(session.rpc, [guardianship.END_REQUESTED.name], None):
-        end_request = codec.decode(logged_event.event.data, guardianship.EndRequest, OPERATION_BODY_BYTES_MAX)
-        if now_ms < end_request.not_after:
-            guardianships[logged_event.event.subjects[0], end_request.guardian] = None
+    session, guardianships = context.session, await _requested_endings(context)
     visible_patients = await context.visible({patient for patient, _ in guardianships})
     rows: list[PendingEnding] = []
     named_patients: set[bytes] = set()
@@ -74,6 +81,25 @@ async def worklist(context: Context, request: Request) -> Response:
             )
         )
     return Response(rows, patients=sorted(named_patients))
+
+
+async def _requested_endings(context: Context) -> list[tuple[bytes, bytes]]:
+    """Return the patient and the guardian of each request that has not lapsed. Each event is read only once."""
+    watch: _WatchedRequests = context.state.setdefault("guardian endings", _WatchedRequests())
+    rpc, kinds = context.session.rpc, [guardianship.END_REQUESTED.name]
+    async with watch.lock:
+        bookmark = await Bookmark.resume(rpc, watch.bookmark)
+        async for logged_event in events_of(rpc, kinds, None, bookmark.position):
+            end_request = codec.decode(
+                logged_event.event.data, guardianship.EndRequest, OPERATION_BODY_BYTES_MAX
+            )
+            watch.lapse_times_ms[logged_event.event.subjects[0], end_request.guardian] = end_request.not_after
+            bookmark = bookmark.at(logged_event.cursor)
+        watch.bookmark, now_ms = str(bookmark), await context.session.tip_ms()
+        watch.lapse_times_ms = {
+            people: lapse_ms for people, lapse_ms in watch.lapse_times_ms.items() if now_ms < lapse_ms
+        }
+        return list(watch.lapse_times_ms)
 
 
 async def _requester(session: Session, patient: bytes, guardian: bytes) -> bytes | None:

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network.history import events_of
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id
+from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import rules
 from consilium.contracts.people.attestation import institution_of
@@ -204,13 +204,8 @@ async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
         Each institution's counts of written, confirmed and hidden bundles, and any ban.
     """
     time_ms = int((await rpc.status())["tip_time_ms"])
-    kinds = (writing.WITHOUT_REASON.name, writing.STOPPED.name)
-    institutions = {
-        event_entry.event.subjects[0 if event_entry.event.kind == writing.STOPPED.name else 1]: None
-        async for event_entry in events_of(rpc, kinds, None)
-    }
     institution_counts = []
-    for institution in institutions:
+    for institution in await institutions_of(rpc):
         raw, _ = await rpc.state(writing.UNFOUNDED.key(institution))
         counts = None if raw is None else writing.UNFOUNDED.decode(raw)
         if counts is None:

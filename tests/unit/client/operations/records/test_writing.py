@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from unittest.mock import patch
 
 import pytest
 
@@ -46,7 +47,9 @@ async def test_records_written_without_authorisation_are_listed_last_and_omitted
         (b"penicillin", "representative", True),
         (b"none known", "none", False),
     ]
-    (line,) = await writing.unfounded(care.north.rpc)
+    with patch.object(care.rpc, "events", wraps=care.rpc.events) as search:
+        (line,) = await writing.unfounded(care.north.rpc)
+    assert not any("writing.unfounded" in call.args[2] for call in search.call_args_list)
     assert line[:4] == (care.south.identity, 1, 0, 0)
     await writing.hide(care.patient, strange.records[0])
     await care.tick()
