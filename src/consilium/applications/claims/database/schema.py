@@ -71,8 +71,8 @@ CLAIMS: Final = SCHEMA.table(
     sa.Column("reply", sa.LargeBinary),
     sa.Index("ix_claims_claims_coverage", "coverage", "provider", "number"),
     # If `provider` came first, SQLite would prefer its index to a search by name, and read all of a provider's claims.
-    sa.Index("ix_claims_claims_payer", "is_open", "payer"),
-    sa.Index("ix_claims_claims_provider", "is_open", "provider"),
+    sa.Index("ix_claims_claims_payer", "is_open", "payer", "sequence"),
+    sa.Index("ix_claims_claims_provider", "is_open", "provider", "sequence"),
 )
 NAMES: Final = SCHEMA.table(
     "names",
@@ -108,6 +108,7 @@ PAYMENTS: Final = SCHEMA.table(
     _number("sequence"),
     _flag("is_committed"),
     _bytes("payment"),
+    sa.Index("ix_claims_payments_sequence", "sequence"),
     unowned=Unowned(
         "A payment settles several patients' claims, and holds only their amounts.",
         until="the database is deleted",
@@ -225,6 +226,14 @@ def _add_drafts(operations: object, transaction: DatabaseTransaction) -> None:
 @SCHEMA.migration
 def _add_patient_payments(operations: object, transaction: DatabaseTransaction) -> None:
     PATIENT_PAYMENTS.create(transaction.connection, checkfirst=True)
+
+
+@SCHEMA.migration
+def _index_claims_and_payments_in_order(operations: object, transaction: DatabaseTransaction) -> None:
+    for index in (*CLAIMS.indexes, *PAYMENTS.indexes):
+        if "sequence" in index.columns:
+            index.drop(transaction.connection, checkfirst=True)
+            index.create(transaction.connection)
 
 
 @SCHEMA.before_erasure

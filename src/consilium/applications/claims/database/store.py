@@ -236,13 +236,19 @@ class ClaimsDatabase:
         """Return the next unused index for a provider's claims on a coverage, according to this store."""
         return await self._read(lambda tables: tables.next_number(card_code, provider))
 
-    async def ids(self, side: Side, institution: bytes) -> list[bytes]:
-        """Return the ids of all claims in which the institution is the payer or the provider (`side`), oldest first."""
-        return await self._read(lambda tables: tables.ids(side, institution, only_open=False))
+    async def ids(
+        self, side: Side, institution: bytes, limit: int | None = None, *, newest_first: bool = False
+    ) -> list[bytes]:
+        """Return the ids of the claims in which the institution is the payer or the provider (`side`), oldest first."""
+        return await self._read(
+            lambda tables: tables.ids(
+                side, institution, only_open=False, limit=limit, newest_first=newest_first
+            )
+        )
 
-    async def open_ids(self, side: Side, institution: bytes) -> list[bytes]:
+    async def open_ids(self, side: Side, institution: bytes, limit: int | None = None) -> list[bytes]:
         """Return the ids of the institution's claims as payer or provider (`side`) that may still need action."""
-        return await self._read(lambda tables: tables.ids(side, institution, only_open=True))
+        return await self._read(lambda tables: tables.ids(side, institution, only_open=True, limit=limit))
 
     async def claims_by_prefix(self, id_prefix: str) -> list[KnownClaim]:
         """Return the claims whose ids start with these four or more hexadecimal digits."""
@@ -318,6 +324,12 @@ class ClaimsDatabase:
     async def payment(self, payment_id: bytes) -> KnownPayment | None:
         """Return the payment with this ledger id, or None."""
         return await self._read(lambda tables: tables.payment(payment_id))
+
+    async def payment_page(
+        self, offset: int, limit: int, *, newest_first: bool = False
+    ) -> list[KnownPayment]:
+        """Return a page of the payments, by default oldest first."""
+        return await self._read(lambda tables: tables.payment_page(offset, limit, newest_first=newest_first))
 
     async def payments_called(self, names: Names) -> list[KnownPayment]:
         """Return the payments that belong to a remittance with one of these identifiers."""

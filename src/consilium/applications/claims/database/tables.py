@@ -54,6 +54,8 @@ from consilium.client import OPEN_BYTES_MAX
 from consilium.database import DatabaseTransaction, PatientRef
 from consilium.ledger.api import Refused, codec
 
+ROW_NUMBER_MAX: Final = 2**62
+"""A larger offset or limit from a request would overflow the database's integers."""
 ID_PREFIX_DIGITS: Final = 4
 """The length of the indexed prefix of an id, which is the shortest that users may type."""
 OPEN_STATES: Final = frozenset(("denied", "failed", "granted", "open", "pended"))
@@ -414,11 +416,28 @@ class ClaimsTables:
         last_number: int | None = self._transaction.execute(last_number_query).scalar()
         return 0 if last_number is None else last_number + 1
 
-    def ids(self, side: Side, institution: bytes, *, only_open: bool) -> list[bytes]:
+    def ids(
+        self,
+        side: Side,
+        institution: bytes,
+        *,
+        only_open: bool,
+        limit: int | None = None,
+        newest_first: bool = False,
+    ) -> list[bytes]:
         """Return the ids of the committed claims in which the institution is the payer or the provider (`side`)."""
-        query = sa.select(CLAIMS.c.id).where(CLAIMS.c[side] == self._key(institution), CLAIMS.c.is_committed)
-        rows = self._all((query.where(CLAIMS.c.is_open) if only_open else query).order_by(CLAIMS.c.sequence))
-        return [self._transaction.decrypt(row.id) for row in rows]
+        query = (
+            sa.select(CLAIMS.c.sequence, CLAIMS.c.id)
+            .where(CLAIMS.c[side] == self._key(institution), CLAIMS.c.is_committed)
+            .order_by(CLAIMS.c.sequence.desc() if newest_first else CLAIMS.c.sequence)
+            .limit(None if limit is None else min(limit, ROW_NUMBER_MAX))
+        )
+        # The index keeps the open and the closed claims apart, each in order.
+        rows = list(self._all(query.where(CLAIMS.c.is_open)))
+        if not only_open:
+            rows += self._all(query.where(~CLAIMS.c.is_open))
+        rows.sort(key=lambda row: row.sequence, reverse=newest_first)
+        return [self._transaction.decrypt(row.id) for row in rows[:limit]]
 
     # --- ledger synchronisation ---------------------------------------------------------------------------------------
 
@@ -518,6 +537,12 @@ class ClaimsTables:
         return self._select_payments(
             sa.true() if names is None else PAYMENTS.c.key.in_(self._keys_by_name("payment", names))
         )
+
+    def payment_page(self, offset: int, limit: int, *, newest_first: bool) -> list[KnownPayment]:
+        """Return a page of the committed payments."""
+        order = PAYMENTS.c.sequence.desc() if newest_first else PAYMENTS.c.sequence
+        query = sa.select(PAYMENTS.c.payment).where(PAYMENTS.c.is_committed).order_by(order)
+        return self._payments_of(query.offset(min(offset, ROW_NUMBER_MAX)).limit(limit))
 
     def payments_like(self, number: str, id_prefix: str) -> list[KnownPayment]:
         """Return the committed payments that may have this number, or an id that starts with these digits."""
@@ -684,7 +709,10 @@ class ClaimsTables:
 
     def _select_payments(self, condition: sa.ColumnElement[bool]) -> list[KnownPayment]:
         query = sa.select(PAYMENTS.c.payment).where(PAYMENTS.c.is_committed, condition)
-        rows = self._all(query.order_by(PAYMENTS.c.sequence))
+        return self._payments_of(query.order_by(PAYMENTS.c.sequence))
+
+    def _payments_of(self, query: sa.Select[tuple[bytes]]) -> list[KnownPayment]:
+        rows = self._all(query)
         payment_fields = [
             self._transaction.unpack(row.payment, tuple[bytes, bytes, bytes, bytes]) for row in rows
         ]

@@ -211,7 +211,7 @@ async def pay(context: Context, request: Request) -> Response:
 async def list_payments(context: Context, request: Request) -> Response:
     """List the payments that the institution has made or received."""
     office, page = await office_of(context), request.parameters
-    payments = (await office.book.payments())[page.offset : page.offset + page.limit]
+    payments = await office.book.payment_page(page.offset, page.limit)
     return await payments_response(context, office, payments)
 
 

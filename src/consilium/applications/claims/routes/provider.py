@@ -114,12 +114,9 @@ async def list_claims(context: Context, request: Request) -> Response:
     """List the institution's claims, as payer and as provider."""
     office, page = await office_of(context), request.parameters
     query_ids, institution_id = office.book.ids if page.all else office.book.open_ids, office.session.identity
-    claim_ids = list(
-        dict.fromkeys(
-            [*await query_ids("payer", institution_id), *await query_ids("provider", institution_id)]
-        )
-    )
     end = page.offset + page.limit
+    payer_ids = await query_ids("payer", institution_id, end + 1)
+    claim_ids = list(dict.fromkeys([*payer_ids, *await query_ids("provider", institution_id, end + 1)]))
     statuses, patients = await only_visible(
         context, office, await office.load_statuses(claim_ids[page.offset : end])
     )

@@ -71,6 +71,35 @@ async def fill(book):
     )
 
 
+async def test_a_store_of_version_5_gets_its_indexes_and_serves_pages(database):
+    async with ClaimsDatabase(store_location(database, BOOK_FILE)) as book:
+        await fill(book)
+        with database.write() as transaction:
+            connection, owner = (
+                transaction.connection,
+                transaction.connection.schema_for_object(schema.CLAIMS),
+            )
+            indexes = {index.name: index for index in (*schema.CLAIMS.indexes, *schema.PAYMENTS.indexes)}
+            indexes["ix_claims_payments_sequence"].drop(connection)
+            earlier_claims = sa.Table(
+                schema.CLAIMS.name, sa.MetaData(), *map(sa.Column, ("is_open", "payer", "provider"))
+            )
+            for side in ("payer", "provider"):
+                indexes[f"ix_claims_claims_{side}"].drop(connection)
+                sa.Index(f"ix_claims_claims_{side}", earlier_claims.c.is_open, earlier_claims.c[side]).create(
+                    connection
+                )
+            SCHEMA.migrations[4](None, transaction)
+            assert {
+                tuple(index["column_names"])
+                for table in (schema.CLAIMS, schema.PAYMENTS)
+                for index in sa.inspect(connection).get_indexes(table.name, owner)
+            } >= {("is_open", "payer", "sequence"), ("is_open", "provider", "sequence"), ("sequence",)}
+        assert await book.ids("payer", PAYER, 2**70, newest_first=True) == [CLAIM.id]
+        assert await book.payment_page(0, 1) == [PAYMENT]
+        assert await book.payment_page(1, 1) == await book.payment_page(2**70, 1) == []
+
+
 @pytest.mark.parametrize("is_imported", [False, True])
 async def test_stored_claims_data_can_be_read_back_and_is_never_in_plaintext(database, is_imported):
     if is_imported:
@@ -172,7 +201,7 @@ async def test_routine_queries_use_selective_indexes(tmp_path):
         await book.paid(CLAIM.id)
         await book.payments_called(("Payment|p-1",))
         await book.open_ids("provider", CLINIC)
-    assert [one for one in plans if "is_open" in one or one.startswith("SCAN")] == [plans[-2]]
+    assert [one for one in plans if "is_open" in one or one.startswith("SCAN")] == [plans[-1]]
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])

@@ -60,7 +60,9 @@ async def worklist(context: Context, request: Request) -> Response:
 
 async def _provider_list(presenter: Presenter, worklist_name: str) -> DeskWorklist:
     claims_context = presenter.office
-    claim_ids = (await claims_context.book.ids("provider", claims_context.session.identity))[::-1]
+    claim_ids = await claims_context.book.ids(
+        "provider", claims_context.session.identity, SCANNED_CLAIMS_MAX + 1, newest_first=True
+    )
     states = await _states(claims_context, claim_ids)
     if worklist_name == "denials":
         denied_ids = [
