@@ -83,7 +83,7 @@ async def _open_hospital(demo: Demo, site: DemoSite, samples: Sequence[Request])
         for permission in routes.permissions
     ]
     scope = " ".join(["system/*.cruds", *scopes])
-    key = await asyncio.to_thread(_register_service, institution, tester.wallet.identity, scope)
+    key = await asyncio.to_thread(register_service, institution, tester.wallet.identity, scope)
     logins = [person.name for person in staff]
     config = await asyncio.to_thread(institution.node.config)
     return Hospital(
@@ -105,7 +105,7 @@ async def _license(issuer: Session, wallet) -> None:
     await credentials.issue(issuer, wallet.identity, "licence", until_ms, holder=wallet)
 
 
-def _register_service(institution: Institution, responsible: bytes, scope: str) -> ECKey:
+def register_service(institution: Institution, responsible: bytes, scope: str) -> ECKey:
     key = ECKey.generate_key("P-384", {"kid": SERVICE})
     client = Client(
         SERVICE,

@@ -1,0 +1,120 @@
+"""The operations that may grow with other patients, those that still do, and those that the test does not measure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+
+def _each(reason: str, prefix: str, names: str) -> dict[str, str]:
+    return {f"{prefix} {name}": reason for name in names.split()}
+
+
+READS_EVERYTHING: Final = {
+    "RPC custody.dependencies": "Before a member leaves, its operator counts every compartment that depends on it.",
+    "RPC keys.exposed": "After a theft of keys, the operator checks every compartment, one page at a time.",
+    "job PrivateDataRepair._check_if_due": "Every six hours, it checks that all private data has a second copy.",
+    "job PrivateDataSweep.round": "Any state entry can refer to private data. It rests 100 times as long as it works.",
+    "job Repair.run.work": "It checks every key share once a day, to find those that were damaged on disk.",
+    "task PeerRequests._serve": "It answers the other nodes' checks of their copies.",
+    "task Supervisor.supervise (housekeeper)": "It reads the stores back, to find damage on disk.",
+    "task Supervisor.supervise (replication)": "Its garbage collection looks for envelopes that were never anchored.",
+    "task Supervisor.supervise (vault verification)": "It verifies every stored envelope against its anchor.",
+    "GET /apps/vaccination/.well-known/crl/{kid}.json": "The response is the list of all revoked cards.",
+}
+"""The justified exceptions."""
+
+BELOW_THEIR_LIMIT: Final = {
+    "GET /apps/audit/accesses?patient={patient}": "It checks the flags of this patient's readers, for each day.",
+    "GET /apps/audit/emergencies": "It lists the emergencies of the last EMERGENCY_DAYS.",
+    "GET /apps/claims/desk/claims": "It stops at SCANNED_CLAIMS_MAX, but the newest claims are other ones.",
+    "GET /apps/claims/desk/payments": "It stops at ROWS_MAX, but the newest payments are other ones.",
+    "GET /apps/vaccination/doses": "It stops at ROWS_PER_STATE_MAX, which the rarer states do not reach.",
+    "GET /cds-services/care-plans/worklist": "It reads one page of patients, which the test's plans do not fill.",
+    "SDK own_records.readings_of": "A proof needs its commitment, which has at most LINES_PER_BATCH_MAX entries.",
+}
+"""The operations that grow in the test although their code has a limit. The test does not prove those limits."""
+
+KNOWN_FAULTS: Final = {
+    "GET /apps/audit/accesses": "It counts all accesses of the period for the total.",
+    "GET /apps/claims/desk/claims?view=undecided as claims-reviewer": "It decrypts the id of every open claim.",
+    "GET /apps/claims/desk/payments as claims-reviewer": "It reads every open claim, to find the amounts due.",
+    "GET /apps/devices/alerts": "It reads every open alert with its readings.",
+    "GET /apps/devices/devices": "It reads every device's assignments before it applies its limit.",
+    "GET /apps/messages/tips": "It counts the subscribers one by one.",
+    "GET /apps/trials/participants": "It reads every participant's log before it applies its limit.",
+    "GET /apps/trials/recruitment": "It reads every participant's log and every answer.",
+    "POST /apps/prescription/worklist as pharmacist": "It reads every open order of the pharmacy.",
+    "POST /apps/vaccination/verifications": "It loads all revoked cards of a key, instead of looking up one.",
+    "POST /staff/desk/prescription/held as pharmacist": "It reads every held prescription before it applies its limit.",
+    "job devices.gateway": "It reads the latest readings of every monitored patient once a minute.",
+    "job prescription.orders": "It scans the orders for expired ones, because `sent_ms` has no index.",
+}
+"""The operations that grow and should not. Nothing justifies them: fix one, and delete its line."""
+
+_WRITING_ROUTES: Final = """
+        /cds-services/{hook}/feedback /smart/shift /staff/patients
+        /staff/desk/prescription/draft /staff/desk/prescription/fill /staff/desk/prescription/issue
+        /staff/desk/prescription/order /staff/desk/prescription/ready /staff/desk/prescription/release
+        /staff/desk/prescription/reverse /staff/desk/visit/cancel /staff/desk/visit/comes /staff/desk/visit/end
+        /staff/desk/visit/offer /staff/desk/visit/withdraw
+"""
+UNMEASURED: Final = {
+    **_each("It is a write, although its class has reads too.", "POST", _WRITING_ROUTES),
+    **_each(
+        "It is a write.",
+        "RPC",
+        """
+        acts.carry corrections.request custodian.conditions custodian.deposit disclosures.log events.unsubscribe
+        letters.leave notifications.configure notifications.notify patients.deposit patients.forget patients.install
+        patients.leave patients.register patients.take patients.withdraw records.upload rooms.say summary.deposit
+        tags.store tags.unlink transaction.commit vault.put
+        """,
+    ),
+    **_each("It is a stream, and has no end at which to count.", "RPC", "events.subscribe rooms.hear"),
+    "GET /fhir/notifications": "It is a stream, and has no end at which to count.",
+    **_each(
+        "It needs a lookup tag key, which the demo lacks.", "RPC", "patients.look patients.part patients.seen"
+    ),
+    **_each("It needs an enrolment tag, which the demo lacks.", "RPC", "tags.find tags.lookups"),
+    **_each("It needs a large file, which the demo lacks.", "RPC", "custodian.piece"),
+    **_each("It needs a network without a quorum.", "RPC", "summary.open"),
+    **_each("It needs a video call.", "RPC", "rooms.relays"),
+    **_each(
+        "It has no sample yet.", "RPC", "corrections.list patients.call readings.open staff.names vault.get"
+    ),
+    **_each(
+        "It needs an identity provider or an app that the demo lacks.",
+        "GET",
+        "/apps/recovery/home/callback /smart/apps/requests/{request} /smart/apps/return",
+    ),
+    **_each(
+        "It reads one item of a kind that the demo lacks.",
+        "GET",
+        """
+        /apps/claims/claims/{id}/837 /apps/genomes/variants/{id} /apps/messages/threads/{id}/files/{digest}
+        /apps/supply/epcis/bizLocations/{value} /apps/supply/epcis/bizLocations/{value}/events
+        /apps/supply/epcis/capture/{capture_id} /apps/supply/epcis/queries/{name}
+        /apps/supply/epcis/queries/{name}/events /fhir/Consent/{id}/$to-sign /fhir/Patient/{id}/$risk /fhir/Task/{id}
+        /fhir/Task/{id}/$status /staff/declarations/{code} /staff/review/{number} /staff/unfinished/{about}
+        """,
+    ),
+    "GET /fhir/CoverageEligibilityRequest/$submit": "It has no sample yet.",
+    **_each(
+        "It has no sample yet.", "POST", "/apps/recovery/guardian-requests /apps/recovery/guardian-reviews"
+    ),
+}
+"""The registered operations that no sample reaches. A read in this list is a gap in the test, and may be unbounded."""
+
+UNSTARTED_JOBS: Final = {
+    "consilium/applications/devices/cli/hub.py": "It runs in a command, on the patient's hub.",
+    "consilium/cli/node/cluster.py": "It refreshes a command's display.",
+    "consilium/cli/node/top.py": "It refreshes a command's display.",
+    "consilium/database/leases.py": "It renews one lease, and only on PostgreSQL.",
+    "consilium/gateway/app/worker_process.py": "It sends a worker's heartbeat, and the simulator has no workers.",
+    "consilium/gateway/connector/sync_loop.py": "It runs in the connector, which needs a hospital's FHIR server.",
+    "consilium/node/services/notifications/service.py": "It needs a push service or a mail server.",
+    "consilium/node/witnessing/publisher.py": "It needs witnesses.",
+    "consilium/runtime/net/certificate.py": "It reloads a TLS certificate, and the simulator has no TLS.",
+    "consilium/storage/vault/object_client.py": "It probes an object store, and the simulator has none.",
+}
+"""The modules with a periodic job that the simulated servers never start."""
