@@ -15,7 +15,7 @@ from consilium.client.continuations import counterpart, next_chain, standings
 from consilium.client.events import events_of
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.rpc import Cursor, RpcClient
-from consilium.contracts.records import records
+from consilium.contracts.records import records, tombstones
 from consilium.contracts.writing import corrections, writing
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ledger import codec
@@ -113,6 +113,8 @@ def _lines(patient: bytes, record_ids: Collection[bytes], state: StateReader) ->
     erased_ids = {
         record_id for record_id, record in records_by_id.items() if records.is_erased(state, record)
     }
+    # A legal hold keeps an erased patient's records, but no chart shows them.
+    is_patient_erased = tombstones.ERASED_PATIENTS.get(state, patient) is not None
     is_certified = len(records_by_id) == len(stored_records) and len(bundles) == len(bundle_keys)
     if not is_certified or not all(
         bundle.complete and bundle.patient == patient for bundle in bundles.values()
@@ -132,8 +134,9 @@ def _lines(patient: bytes, record_ids: Collection[bytes], state: StateReader) ->
             record.author,
             record.anchored_ms,
             transaction=b"",
-            visible=record_id not in erased_ids,
+            visible=record_id not in erased_ids and not is_patient_erased,
             erased=record_id in erased_ids,
+            kept=is_patient_erased and record_id not in erased_ids,
             written=standing_by_record[record_id],
             later=later_by_record[record_id],
             also=tuple(record.also),
