@@ -133,12 +133,12 @@ class RevocationWatcher:
         await periodically(LOST_S, listen, tolerance=Tolerance((Refused,), report))
 
     async def _follow_certified(self) -> None:
-        """Mark a chart as outdated again once its new records are certified. A read before that could not open them."""
+        """Mark a chart as outdated again once a change to its records is certified. An earlier read may miss it."""
         cursor: EventCursor | None = None
 
         async def listen() -> None:
             nonlocal cursor
-            cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_UPDATE_EVENT_NAMES))
+            cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_RECORD_EVENT_NAMES))
             async for notification in cursor.follow():
                 self._charts.mark_outdated(notification.event.subjects[0])
 
@@ -198,4 +198,5 @@ class RevocationWatcher:
 
 _GLOBAL_EVENT_NAMES: Final = frozenset(event_kind.name for event_kind in _GLOBAL_EVENTS)
 _UPDATE_EVENT_NAMES: Final = frozenset(event_kind.name for event_kind in _UPDATE_EVENTS)
+_RECORD_EVENT_NAMES: Final = _UPDATE_EVENT_NAMES | {writing.HIDDEN_BY.name, erasure_types.CARRIED.name}
 _log = structlog.get_logger("gateway")

@@ -10,8 +10,10 @@ import pytest
 
 from consilium.client.rpc import Cursor
 from consilium.contracts.access import consent
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import settings
 from consilium.contracts.records import records
+from consilium.contracts.writing import writing
 from consilium.gateway.charts import watcher
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.ledger.errors import Refused
@@ -48,7 +50,8 @@ class Node:
         self, after: Cursor, kinds: Sequence[str], subject: None = None, *, give_up_s: float = 60
     ) -> AsyncIterator[Event]:
         while consent.REVOKED.name not in kinds:
-            yield await self.new_records.get()
+            if (certified_event := await self.new_records.get()).kind in kinds:
+                yield certified_event
         self.after.append(after)
         while (event := await self.events.get()) is not None:
             assert event.kind in kinds
@@ -105,11 +108,12 @@ async def test_each_event_evicts_or_outdates_the_affected_charts(watched: tuple[
         assert await heard(charts) == told
 
 
-async def test_a_cached_chart_is_marked_stale_again_once_its_new_records_are_certified(
-    watched: tuple[Node, Charts],
+@pytest.mark.parametrize("kind", [records.COMPLETED.name, writing.HIDDEN_BY.name, erasure_types.CARRIED.name])
+async def test_a_cached_chart_is_marked_stale_again_once_a_change_to_its_records_is_certified(
+    watched: tuple[Node, Charts], kind: str
 ) -> None:
     node, charts = watched
-    node.new_records.put_nowait(Event(records.COMPLETED.name))
+    node.new_records.put_nowait(Event(kind))
     node.events.put_nowait(Event(consent.REVOKED.name))
     assert await heard(charts) == ("close_of", PATIENT)
     assert charts.told.empty()
