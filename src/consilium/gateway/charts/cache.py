@@ -142,7 +142,7 @@ class OpenCharts:
         if cached_chart is not None:
             self._polls.count_request(key)
             cached_chart.is_listed |= not requester.subscription_reason
-            is_shown_early = requester.accepts_incomplete and cached_chart.read.is_loading
+            is_shown_early = requester.accepts_incomplete and cached_chart.read.chart.is_loading
             needs_update = cached_chart.has_news if is_shown_early else cached_chart.is_behind
             if cached_chart.read.serves(requester) and not (needs_update and self.is_receiving_events):
                 return _logged(cached_chart.read).chart

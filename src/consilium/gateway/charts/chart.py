@@ -59,7 +59,7 @@ class OpenChart:
     The chart expires at block time `until_ms`. `older` holds earlier versions by type and id, newest first. `index`
     caches search indexes for the chart's lifetime. `is_incomplete` is true if a record that the requester may read
     could not be retrieved, and `has_lost_records` if the reason is that its custodians lack it. `lost_resource_ids`
-    has the ids under which the chart would serve such records.
+    has the ids under which the chart would serve such records. `is_loading` is true while records are still arriving.
 
     A chart that was opened for a search may be complete only for `only_types` (`deferral`). `deferred` then has the
     type of each own record that it lacks, by the id under which the chart might serve the record.
@@ -71,6 +71,7 @@ class OpenChart:
     older: Mapping[tuple[str, str], Sequence[Entry]] = field(default_factory=dict)
     index: dict[Any, Any] = field(default_factory=dict)
     is_incomplete: bool = False
+    is_loading: bool = False
     has_lost_records: bool = False
     lost_resource_ids: frozenset[str] = frozenset()
     only_types: frozenset[str] = frozenset()

@@ -56,7 +56,7 @@ class ForeignCharts:
                 )
             finally:
                 reader.openings.close_others()  # No event would end an opening that continued in the background.
-            return replace(chart, is_loading=False)
+            return replace(chart, chart=replace(chart.chart, is_loading=False))
 
     async def permitted(self, requester: FhirRequester, patient: bytes) -> frozenset[bytes]:
         """Ask the patient's network which compartments the requester may read now. This must be polled, because that

@@ -79,13 +79,13 @@ class WantedRecords:
 
     Attributes:
         lines: The records to read.
-        updated_compartments: The compartments that the chart already has, whose new records are requested by id.
+        named_compartments: The compartments whose records are requested by id, such as those that the chart has.
         fallback_compartments: The compartments to request if no record is allowed, so that the attempt is logged
             whether or not records exist.
     """
 
     lines: Sequence[RecordLine]
-    updated_compartments: Collection[bytes]
+    named_compartments: Collection[bytes]
     fallback_compartments: Sequence[bytes]
 
 
@@ -134,10 +134,11 @@ class Opening:
     def can_continue(self) -> bool:
         """Whether a later request can use this opening's task or decision."""
         has_ended = self._error is not None and not _is_outage(self._error)
-        return self._is_running or (bool(self._covered_ids) and not has_ended)
+        return self.is_running or (bool(self._covered_ids) and not has_ended)
 
     @property
-    def _is_running(self) -> bool:
+    def is_running(self) -> bool:
+        """Whether records are being fetched."""
         return self._task is not None and not self._task.done()
 
     @property
@@ -195,7 +196,7 @@ class Opening:
         if error is not None and not result.reads:
             return Refused("gateway.unreachable", str(error))
         shows_progress = self._requester.accepts_incomplete and result.until_ms is not None
-        if self._is_running and not result.reads and not shows_progress:
+        if self.is_running and not result.reads and not shows_progress:
             return Refused("gateway.unreachable", f"no record has opened within {OPENING_S:g} s")
         wanted_ids = {line.record for line in self._wanted.lines}
         missing_ids = set() if error is None else wanted_ids - self._settled_ids
@@ -207,7 +208,7 @@ class Opening:
             (result.failed & wanted_ids) | missing_ids,
             result.lost & wanted_ids,
             result.large & wanted_ids,
-            is_loading=self._is_running,
+            is_loading=self.is_running,
             is_excerpt=bool(self._covered_ids) and self._has_excerpt,
         )
 
@@ -257,7 +258,7 @@ class Opening:
         lines = [
             line
             for line in wanted.lines
-            if not line.also and line.compartment not in wanted.updated_compartments
+            if not line.also and line.compartment not in wanted.named_compartments
         ]
         if len(lines) < RECORDS_MIN:
             return
@@ -409,7 +410,11 @@ class Openings:
             return await opening.read(requester, wanted)
         finally:
             unattended = [other for other in self._openings.values() if not other.is_attended]
-            oldest = unattended[:-UNATTENDED_MAX]
+            # The idle openings of worklist rows go first.
+            oldest = sorted(unattended, key=lambda other: other.is_running)[:-UNATTENDED_MAX]
+            for other in oldest:
+                if other.is_running:  # Otherwise its chart would wait for records that never arrive.
+                    self.on_progress(other.parties[0])
             self._close(lambda other: other in oldest or (other is opening and not opening.can_continue))
 
     @property

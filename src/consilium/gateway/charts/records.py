@@ -28,6 +28,7 @@ from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.contracts.access.access import RELEASE_WINDOW_MS
+from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.records.records import BUNDLES
 from consilium.contracts.writing.contributions import is_patient_supplied
@@ -78,8 +79,6 @@ class ReadChart:
     large: Sequence[RecordLine] = ()
     sensitive: frozenset[bytes] = frozenset()
     lost: frozenset[bytes] = frozenset()
-    is_loading: bool = False
-    """Whether other institutions' records are still arriving."""
     is_excerpt: bool = False
     """Whether other institutions' records were fetched only for the chart's `only_types`."""
     bytes: int = field(init=False)
@@ -120,9 +119,7 @@ class ReadChart:
             only_types=self.chart.only_types,
             deferred=self.chart.deferred,
         )
-        return replace(
-            self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, large=(), is_loading=False
-        )
+        return replace(self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, large=())
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,6 +225,7 @@ class ChartReader:
                 task,
                 plan,
                 requested_scope,
+                record_count=len(plan.lines) + len(deferral.types_by_record if deferral else ()),
                 needs_decision=needs_decision,
                 is_receiving_events=is_receiving_events,
             ),
@@ -261,7 +259,10 @@ class ChartReader:
             )
             if (lines := await listing.lines_of(rpc, task.patient, needed_ids)) is not None:
                 deferral.keep_versions_together(lines)
-                return await _plan(task, lines), deferral
+                plan = await _plan(task, lines)
+                # Otherwise only the whole list shows whether the reader may read any own record.
+                if plan.own_ids or any(decision is None for _, decision in plan.reused_reads):
+                    return plan, deferral
         plan = await _plan(task, await records_of(rpc, task.patient))
         own_ids = {
             *plan.own_ids,
@@ -298,6 +299,7 @@ class ChartReader:
         plan: _Plan,
         requested_scope: Scope,
         *,
+        record_count: int,
         needs_decision: bool,
         is_receiving_events: bool,
     ) -> ExternalRead | Refused:
@@ -306,16 +308,20 @@ class ChartReader:
         compartments = sorted(requested_scope.permitted) if needs_decision else []
         if not is_receiving_events and (lines or compartments):
             return Refused("gateway.unreachable", "revocations cannot be detected at present")
-        is_unfinished = task.previous is not None and (task.previous.is_loading or task.previous.is_excerpt)
+        is_unfinished = task.previous is not None and (
+            task.previous.chart.is_loading or task.previous.is_excerpt
+        )
         # Every record that an app names counts against the patient's quota.
         avoids_ids = is_unfinished or task.requester.is_patient_app
         read_ids = {record.record for record, decision in plan.reused_reads if decision and not avoids_ids}
-        updated_compartments = {line.compartment for line in plan.shown_lines if line.record in read_ids}
+        named_compartments = {line.compartment for line in plan.shown_lines if line.record in read_ids}
+        if record_count > RELEASED_RECORDS_MAX:  # Custodians silently end a compartment's release there.
+            named_compartments = {line.compartment for line in lines}
         return await self.openings.read(
             task.requester,
             task.patient,
             task.institution,
-            WantedRecords(lines, updated_compartments, compartments),
+            WantedRecords(lines, named_compartments, compartments),
         )
 
 
@@ -434,6 +440,7 @@ def _build_chart(
         until_ms,
         assembled.older,
         is_incomplete=is_loading or lacks_external or bool(failed_ids or large_ids & current_ids),
+        is_loading=is_loading,
         has_lost_records=bool(lost_ids) and lost_ids == failed_ids and not is_behind,
         lost_resource_ids=_resource_ids(
             lost_ids, plan.lines, {*own_read.requested_ids, *external_read.lost, *read_ids}
@@ -456,7 +463,6 @@ def _build_chart(
             if line.record in readable_ids and line.compartment in scope.sensitive
         ),
         frozenset(lost_ids),
-        is_loading,
         external_read.is_excerpt,
     )
 

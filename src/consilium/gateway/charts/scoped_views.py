@@ -55,6 +55,7 @@ def _filter_chart(chart: OpenChart, scopes: Scopes) -> OpenChart:
         chart.until_ms,
         older_versions,
         is_incomplete=chart.is_incomplete,
+        is_loading=chart.is_loading,
         has_lost_records=chart.has_lost_records,
         only_types=chart.only_types,
         deferred=chart.deferred,

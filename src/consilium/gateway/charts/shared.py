@@ -183,13 +183,13 @@ def chart_holding(
 async def opened_anywhere(
     charts: Charts, requester: FhirRequester, is_enough: Callable[[OpenChart], bool] = lambda chart: False
 ) -> list[OpenChart]:
-    """Return the requester's open charts. Unless one of them `is_enough`, first read their deferred records, and add
-    the charts that are open at other gateways.
+    """Return the requester's open charts. Unless one of them `is_enough`, first read their deferred and arriving
+    records, and add the charts that are open at other gateways.
     """
     open_charts = charts.opened(requester)
     if any(map(is_enough, open_charts)):
         return open_charts
-    partial_patients = [chart.patient for chart in open_charts if chart.only_types]
+    partial_patients = [chart.patient for chart in open_charts if chart.only_types or chart.is_loading]
     if partial_patients and requester.searched_types != {"Patient"}:  # Every chart has its Patient.
         await charts.open_many(requester, partial_patients)
     if isinstance(charts, SharedCharts) and not any(map(is_enough, charts.opened(requester))):

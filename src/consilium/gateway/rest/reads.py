@@ -242,9 +242,11 @@ class _Reader:
         raise self._absence_error(requester, resource_type, resource_id)
 
     def _absence_error(self, requester: FhirRequester, resource_type: str, resource_id: str) -> Refused:
-        """Return the error for a resource that no open chart has. A lost record must not seem never to have existed."""
+        """Return the error for a resource that no open chart has. A lost or arriving record must not seem absent."""
         if any(resource_id in chart.lost_resource_ids for chart in self._charts.opened(requester)):
             return Refused("gateway.records_missing", f"no custodian has {resource_type}/{resource_id}")
+        if loading_charts := [chart for chart in self._charts.opened(requester) if chart.is_loading]:
+            return loading_charts[0].incompleteness_error()
         return _not_found_error(resource_type, resource_id)
 
     async def _candidate_charts(

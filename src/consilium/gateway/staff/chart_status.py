@@ -174,7 +174,7 @@ def _progress(chart_read: ReadChart | None) -> dict[str, bool]:
     """Say whether other institutions' records are still arriving, and whether only the summary was opened."""
     if chart_read is None:
         return {}
-    states = {"loading": chart_read.is_loading, "deferred": bool(chart_read.chart.only_types)}
+    states = {"loading": chart_read.chart.is_loading, "deferred": bool(chart_read.chart.only_types)}
     return {name: True for name, is_set in states.items() if is_set}
 
 

@@ -11,18 +11,23 @@ import pytest
 
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network.history import accesses_of
+from consilium.client.operations.records import corrections
+from consilium.client.operations.records.records import HeaderFields, Payload, import_records
 from consilium.contracts.access import access
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.classes import HIV, SUBSTANCE_USE
 from consilium.contracts.kernel.conditions import Condition
 from consilium.gateway.bulk.export.copies import ExportPolicy
-from consilium.gateway.charts import openings
+from consilium.gateway.charts import openings, records as chart_records
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger import codec
-from consilium.testkit.memory.network import MemoryNetwork, code_of, network
+from consilium.node.custody import custodian as custody
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, code_of, network
 from tests.unit.gateway.charts.cache_fixtures import Custodian, charts_of, permit, record, write
+from tests.unit.gateway.endpoints import served
+from tests.unit.gateway.writes.desk import read_as_author
 
 OBSERVATIONS = 20
 WHOLE_CHART = {"Patient": 1, "Condition": 2, "Observation": OBSERVATIONS}
@@ -191,3 +196,82 @@ async def test_records_that_a_condition_excludes_are_neither_named_nor_missed(ca
     chart = await charts_of(care).open(FhirRequester(care.south), care.petra.identity)
     assert (types_in(chart), chart.is_incomplete) == ({"Patient": 1, "Condition": 2}, False)
     assert await named_counts(care) == [None]
+
+
+async def test_a_correction_and_a_record_that_are_written_during_an_opening_arrive(
+    care: MemoryNetwork, custodian: Custodian
+) -> None:
+    old_id = await record(care, care.petra, "AllergyIntolerance")
+    await permit(care, care.petra)
+    charts = charts_of(care)
+    assert old_id in {entry.record for entry in await open_summary(care, charts, custodian)}
+    new_id, goal_id = [await record(care, care.petra, name) for name in ("AllergyIntolerance", "Goal")]
+    await corrections.correct(care.north, {new_id: old_id})
+    await care.catch_up()
+    charts.mark_outdated(care.petra.identity)
+    summary = await open_summary(care, charts, custodian)
+    assert summary.is_incomplete
+    assert old_id not in {entry.record for entry in summary}
+    custodian.may_finish.set()
+    chart = await charts.open(FhirRequester(care.south), care.petra.identity)
+    assert {entry.record for entry in chart.of_types(["AllergyIntolerance", "Goal"])} == {new_id, goal_id}
+    assert (types_in(chart)["Observation"], chart.is_incomplete) == (OBSERVATIONS, False)
+
+
+async def test_a_withheld_record_is_in_no_row_summary_or_chart(care: MemoryNetwork) -> None:
+    record_id = await record(care, care.petra, "Flag")
+    await permit(care, care.petra)
+    await consent.withhold(care.patient, record_id, HeaderFields("Flag", "1", "application/fhir+json"))
+    await care.catch_up()
+    charts, requester = charts_of(care), FhirRequester(care.south)
+    for reader in (requester.for_excerpt("Flag"), replace(requester, accepts_incomplete=True), requester):
+        chart = await charts.open(reader, care.petra.identity)
+        assert "Flag" not in types_in(chart)
+    assert types_in(chart) == WHOLE_CHART
+
+
+@pytest.mark.integration
+async def test_a_read_by_id_does_not_report_an_arriving_record_as_absent(
+    care: MemoryNetwork, custodian: Custodian, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await permit(care, care.petra)
+    requester = FhirRequester(care.south)
+    whole_chart = await charts_of(care).open(requester, care.petra.identity)
+    path = f"Observation/{whole_chart.of_types(['Observation'])[0].id}"
+    charts = charts_of(care)
+    async with served(charts) as endpoint:
+        endpoint.askers.one = requester
+        await open_summary(care, charts, custodian)
+        with monkeypatch.context() as patch:
+            patch.setattr(openings, "OPENING_S", 0.0)
+            await endpoint.get(path, 503)
+        custodian.may_finish.set()
+        await endpoint.get(path)
+        await endpoint.get(f"Observation/{bytes(16).hex()}", 404)
+
+
+async def test_idle_rows_do_not_displace_a_running_opening(
+    care: MemoryNetwork, custodian: Custodian, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(openings, "UNATTENDED_MAX", 1)
+    await permit(care, care.petra)
+    charts, requester = charts_of(care), FhirRequester(care.south)
+    await open_summary(care, charts, custodian)
+    await charts.open(replace(requester, purpose="COC").for_excerpt("Condition"), care.petra.identity)
+    custodian.may_finish.set()
+    assert types_in(await charts.open(requester, care.petra.identity)) == WHOLE_CHART
+    assert await named_counts(care) == [None, None]
+
+
+async def test_a_chart_with_more_records_than_one_verdict_releases_omits_none(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The institution's own records take up the positions of a whole compartment's release too.
+    await import_records(care.south, care.petra.identity, [Payload(b"{}", HEADER)] * 2)
+    await write(care, ["Flag"])
+    for module in (custody, chart_records):
+        monkeypatch.setattr(module, "RELEASED_RECORDS_MAX", OBSERVATIONS + 3)
+    monkeypatch.setattr(chart_records, "_read_own", read_as_author)
+    await permit(care, care.petra)
+    row = await charts_of(care).open(FhirRequester(care.south).for_excerpt("Flag"), care.petra.identity)
+    assert (types_in(row)["Flag"], row.is_incomplete) == (1, False)

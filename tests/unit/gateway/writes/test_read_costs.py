@@ -9,12 +9,16 @@ from unittest import mock
 
 import pytest
 
+from consilium.client.operations.consent import consent
+from consilium.client.operations.network.history import accesses_of
 from consilium.client.operations.records import records as recording
+from consilium.contracts.access.consent import Provision
 from consilium.gateway.charts import records as chart_records
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.writes.store import WriteStore
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import HEADER
+from consilium.testkit.memory.network import HEADER, code_of, staff
 from tests.unit.gateway.writes.desk import Desk, entry, open_desk, person, read_as_author
 
 pytestmark = pytest.mark.integration
@@ -178,3 +182,19 @@ async def test_a_first_summary_skips_the_recent_writes_of_deferred_resources(
     ]
     _, versions = desk.writes.store.keys_and_versions_in(desk.patient, {deferred["id"]: "Observation"})
     assert [version.id for version in versions] == [other["id"]]
+
+
+async def test_a_refused_search_of_a_long_chart_is_logged_on_the_ledger(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await write_chart(desk)
+    care = desk.care
+    neighbour = await staff(care.north, "Nosy Neighbour")
+    denial = Provision(0, "deny", [neighbour.identity], None, None, 0, consent.FOREVER, False)
+    await consent.grant_provisions(care.patient, [denial])
+    await care.catch_up()
+    monkeypatch.setattr(chart_records, "RECORDS_MIN", 1)
+    searcher = FhirRequester(care.session(neighbour), searched_types=frozenset({"Condition"}))
+    assert await code_of(desk.writes.charts.open(searcher, desk.patient)) == "gateway.denied"
+    await care.catch_up()
+    assert {line.reader for line in await accesses_of(care.rpc, desk.patient)} == {neighbour.identity}
