@@ -21,7 +21,7 @@ from consilium.contracts.kernel.conditions import Condition
 from consilium.gateway.consent.fhir_import import Known
 from consilium.gateway.consent.intake import take_consent
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import MemoryNetwork, empty_network
+from consilium.testkit.memory.network import MemoryNetwork, code_of, empty_network
 from tests.unit.node.conditions_fixtures import imported
 
 FOREVER = consenting.FOREVER
@@ -247,3 +247,21 @@ async def test_a_withheld_record_leaves_the_general_consent_but_a_wider_denial_d
         care.patient, [denial], conditions=[Condition(0, resource_types=["Observation"])]
     )
     assert await coverage() == (False, False)
+
+
+@pytest.mark.integration
+async def test_one_withheld_record_too_many_is_refused_and_the_chart_stays_readable(
+    care: MemoryNetwork,
+) -> None:
+    record_id = (await imported(care)).records[0]
+    await consenting.grant_provisions(care.patient, [provision(care)])
+    headers = [
+        HeaderFields("DocumentReference", str(number), "text/plain")
+        for number in range(consent.CONSENTS_PER_GRANTEE_MAX + 1)
+    ]
+    for header in headers[:-1]:
+        await consenting.withhold(care.patient, record_id, header)
+    assert await code_of(consenting.withhold(care.patient, record_id, headers[-1])) == "consent.too_many"
+    await care.catch_up()
+    request = await access.request(care.south, "TREAT", record_ids=[record_id])
+    assert [record.record for record in await access.fetch(care.south, request, care.rpc)] == [record_id]

@@ -598,7 +598,7 @@ export default {
   "refused.accounting.denied": "Diese Liste dürfen Sie nicht sehen: Vielleicht sprechen Sie nicht mehr für diese Person.",
   "refused.policy.denied": "Ihre Rolle erlaubt das nicht. Die Seiten Ihrer Rolle funktionieren weiter. Wenn Sie Patienten behandeln, bitten Sie Ihre Einrichtung, Ihre Zulassung einzutragen oder Ihre Rolle zu ändern.",
   "refused.consent.not_the_patient": "Das können Sie für diese Person nicht entscheiden: Vielleicht sprechen Sie nicht mehr für sie. Es hat sich nichts geändert.",
-  "refused.consent.too_many": "Dazu haben Sie schon 16 Entscheidungen getroffen. Nehmen Sie eine zurück, die Sie nicht mehr brauchen, und versuchen Sie es noch einmal.",
+  "refused.consent.too_many": "Dazu haben Sie schon 16 Entscheidungen getroffen. Jeder zurückgehaltene Eintrag zählt als eine Entscheidung über alle. Nehmen Sie eine zurück, die Sie nicht mehr brauchen, und versuchen Sie es noch einmal.",
   "refused.rpc.behind": "Der Computer des Krankenhauses zeigt einen älteren Stand, als Sie schon gesehen haben. Deshalb steht hier nichts davon: Versuchen Sie es in einer Minute noch einmal.",
   "refused.rpc.timeout": "Der Computer des Krankenhauses hat zu lange gebraucht. Falls Sie gerade etwas entschieden haben, melden Sie sich neu an: Dann sagt die Seite, ob es gilt.",
   "refused.receipt.invalid": "Der Computer des Krankenhauses hat etwas gezeigt, das das Netzwerk nie bestätigt hat. Deshalb steht hier nichts davon: Fragen Sie ein anderes Krankenhaus des Netzwerks, und sagen Sie es dort.",

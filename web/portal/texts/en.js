@@ -598,7 +598,7 @@ export default {
   "refused.accounting.denied": "You may not see this list. Perhaps you no longer act for this person.",
   "refused.policy.denied": "Your role does not allow this. The pages of your role still work. If you are a clinician, ask your institution to record your licence or to change your role.",
   "refused.consent.not_the_patient": "You cannot make this decision for this person. Perhaps you no longer act for them. Nothing was changed.",
-  "refused.consent.too_many": "You already have 16 decisions about this reader. Take back one that you no longer need, then try again.",
+  "refused.consent.too_many": "You already have 16 decisions about this reader, or about everyone. Each withheld record is a decision about everyone. Take back one that you no longer need, then try again.",
   "refused.rpc.behind": "The hospital's system sent out-of-date information, so it is not shown. Try again in a minute.",
   "refused.rpc.timeout": "The hospital's system took too long. If you were making a change, log in again to see whether it was saved.",
   "refused.receipt.invalid": "The hospital's system sent information that the network never confirmed, so it is not shown. Report this to another hospital in the network, and ask there instead.",
