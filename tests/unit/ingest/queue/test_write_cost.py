@@ -107,6 +107,22 @@ def test_a_summary_of_an_earlier_release_gains_its_patient_records(journal):
     assert journal.summary(ACCOUNT).patient_records == (fingerprint(1).record,)
 
 
+def test_version_4_of_the_store_migrates_and_still_finds_a_patient_record(tmp_path):
+    config, wallet = institution_config(tmp_path), Wallet.create("")
+    with open_database(config, wallet) as database:
+        IntakeJournal(database).note_recorded(ACCOUNT, b"", [fingerprint(1, kind="Patient")], {})
+        with database.write() as transaction:
+            old_summary = transaction.pack(database.patient_ref(ACCOUNT), (1, ("",), "7.0"))
+            transaction.execute(SUMMARIES.update().values(summary=old_summary))
+            transaction.execute(STORES.update().where(STORES.c.name == "intake").values(version=4))
+    with open_database(config, wallet) as database:
+        journal = IntakeJournal(database)
+        assert journal.summary(ACCOUNT) == (1, ("",), "7.0", None)
+        assert journal.patient_records(ACCOUNT) == {fingerprint(1).record}
+        with database.read() as transaction:
+            assert transaction.execute(STORES.select().where(STORES.c.name == "intake")).one().version == 5
+
+
 def test_the_first_import_after_the_migration_summarises_the_whole_chart(tmp_path):
     config, wallet = institution_config(tmp_path), Wallet.create("")
     with open_database(config, wallet) as database:
