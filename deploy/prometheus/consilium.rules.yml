@@ -183,11 +183,20 @@ groups:
           page: docs/concepts/erasure.md
 
       - alert: ConsiliumBackupOld
-        expr: consilium_backup_age_seconds > 26 * 3600
+        expr: consilium_backup_newest_age_seconds > 26 * 3600
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has no verified backup from the last day"
+          summary: "{{ $labels.instance }} has no backup from the last day"
+          remedy: "Run `consilium backup create DIR`, which names the cause, and check the timer or CronJob."
+          page: docs/guides/operators/backup.md
+
+      - alert: ConsiliumBackupUnverified
+        expr: consilium_backup_age_seconds > 8 * 86400
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has no verified backup from the last 8 days"
           remedy: "Run `consilium backup create DIR --verify`, which names the cause, and check the timer or CronJob."
           page: docs/guides/operators/backup.md
 

@@ -1,6 +1,6 @@
 """Take backups on request, and upload the change journal. The node does this because only it can read its open stores.
 
-    POST /backups           take a backup; with `?compare=all`, compare everything
+    POST /backups           take a backup; compare everything with `?compare=all`, or if due with `?compare=weekly`
     POST /backups/verify    verify the backups
     POST /backups/missing   list the records and the work that a restore has not brought back
 
@@ -72,8 +72,8 @@ class BackupService:
         self._config, self._stores, self._database = config, stores, database
         self._is_current: Callable[[], bool] = lambda: False
         self._memory = BackupMemory()
-        self._verified_ms = 0
-        self._covered_ms: int | None = None
+        self._recorded_status = backup_status.BackupStatus()
+        self._overdue_warning = ""
         self._missing_keys_warning = ""
         self._upgrade_warning = ""
         self._upgrade_due_s = 0.0
@@ -96,21 +96,23 @@ class BackupService:
         """The backup settings in use, which a backup reads again from the configuration file."""
         return self._config.backup
 
-    def ages_s(self) -> tuple[float, float] | None:
-        """Return the ages of the newest verified backup and of the journal, or None if backups are not configured."""
+    def ages_s(self) -> tuple[float, float, float] | None:
+        """Return the ages of the newest backup, the newest verified one and the journal, or None without a target."""
         if not self._config.backup.target:
             return None
-        backup_s = max(0, wall_ms() - self._verified_ms) / 1_000 if self._verified_ms else float("inf")
-        return backup_s, monotonic_s() - self._shipped_s
+        newest_s, verified_s = (
+            max(0, wall_ms() - time_ms) / 1_000 if time_ms else float("inf")
+            for time_ms in (self._recorded_status.latest_ms, self._recorded_status.verified_ms)
+        )
+        return newest_s, verified_s, monotonic_s() - self._shipped_s
 
     def status(self) -> dict[str, Any]:
         """Return the `backup` section of `NodeApi.status`."""
         is_configured = bool(self._config.backup.target)
-        overdue_warning = backup_status.overdue(self._covered_ms if is_configured else None, wall_ms())
         return {
             "configured": is_configured,
-            "verified_ms": self._verified_ms or None,
-            "warning": (overdue_warning or self._missing_keys_warning or self._upgrade_warning)
+            "verified_ms": self._recorded_status.verified_ms or None,
+            "warning": (self._overdue_warning or self._missing_keys_warning or self._upgrade_warning)
             if is_configured
             else self._unconfigured_warning,
         }
@@ -224,17 +226,18 @@ class BackupService:
         return self._database()
 
     def _read_status(self) -> None:
-        self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
-        self._covered_ms = backup_status.verified_or_configured_ms(self._config)
+        self._recorded_status = backup_status.read_status(self._config.data_dir)
+        self._overdue_warning = backup_status.overdue(self._config, wall_ms())
         self._missing_keys_warning = backup_status.lacks_keys(self._config)
         self._upgrade_warning = upgrade_warning(self._config)
         self._unconfigured_warning = backup_status.not_configured(self._config, wall_ms())
 
     def _create(
-        self, config: Config, progress: Callable[[int], None], *, compares_all: bool = False
+        self, config: Config, progress: Callable[[int], None], *, compare: str = ""
     ) -> dict[str, Any]:
         from consilium.node.backup.create import create_backup
 
+        is_due = compare == "weekly" and backup_status.is_verification_due(config, wall_ms())
         report = create_backup(
             config,
             self._open_database(),
@@ -242,13 +245,13 @@ class BackupService:
             wall_ms,
             progress,
             self._memory,
-            compares_all=compares_all,
+            compares_all=is_due or compare == "all",
         )
         if report["warning"]:
             _log.warning("backup.old_versions_kept", reason=report["warning"])
         self._read_status()
         _log.info("backup.created", backup=report["backup"], bytes=report["bytes_written"])
-        return report
+        return (report | {"verification_due": is_due}) if compare == "weekly" else report
 
     def _verify(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.verify import verify_backups
@@ -280,9 +283,7 @@ class BackupService:
         return missing_records | list_losses(self._open_database(), state)
 
     async def _respond_with_backup(self, request: web.Request) -> web.StreamResponse:
-        return await self._respond(
-            partial(self._create, compares_all=request.query.get("compare") == "all"), request
-        )
+        return await self._respond(partial(self._create, compare=request.query.get("compare", "")), request)
 
     async def _respond(
         self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], request: web.Request

@@ -75,6 +75,8 @@ SERIES: Final[dict[str, str]] = {
     "consilium_erasures_unattested": "Erasures that this institution has applied but not attested yet. It "
     "normally clears within seconds. Otherwise scrubbing is blocked (by a running backup or a locked bucket) or "
     "attestations are failing: see `vault.unavailable` and `erasure.not_attested` in the log.",
+    "consilium_backup_newest_age_seconds": "Age of the newest backup. It is infinite if no backup has been taken, "
+    "and absent if backups are not configured.",
     "consilium_backup_age_seconds": "Age of the newest verified backup. It is infinite if no backup has been verified, "
     "and absent if backups are not configured.",
     "consilium_backup_journal_age_seconds": "Time since the backup target last had all journaled changes. If it "

@@ -342,9 +342,9 @@ class Metrics:
         self._register(_PrivateDataCollector(totals))
 
     def backups(
-        self, ages_s: Callable[[], tuple[float, float] | None], lacks_target: Callable[[], bool]
+        self, ages_s: Callable[[], tuple[float, float, float] | None], lacks_target: Callable[[], bool]
     ) -> None:
-        """Register the ages of the newest verified backup and of the journal. Call this once."""
+        """Register the ages of the newest backups and of the journal. Call this once."""
         self._register(BackupCollector(ages_s, lacks_target))
 
     def checking(self, checker: VerifierPool) -> None:

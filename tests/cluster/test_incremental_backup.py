@@ -4,6 +4,9 @@ import pytest
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
+from consilium.config import backup_status
+from consilium.config.layout import node_config
+from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.backup_fixtures import consilium
 
@@ -29,6 +32,14 @@ async def test_a_backup_compares_everything_only_after_a_restart_or_on_request(t
         assert await compares_everything()
         assert not await compares_everything()
         assert await compares_everything("--verify")
+        data_dir, hour_ms = node_config(cluster.nodes[0].path).data_dir, backup_status.HOUR_MS
+        for age_hours, damaged, is_due in ((145, (), False), (167, (), True), (1, ("packs/lost",), True)):
+            backup_status.update_status(
+                data_dir, verified_ms=wall_ms() - age_hours * hour_ms, damaged=damaged
+            )
+            report = await run("create", folder, "--verify-weekly")
+            assert (report["items_compared"] >= report["items"], "intact" in report) == (is_due, is_due)
+        assert not await compares_everything("--verify-weekly")
         await cluster.kill(0)
         await cluster.restart(0)
         assert await compares_everything()

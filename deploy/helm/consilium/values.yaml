@@ -31,7 +31,7 @@ database:
   # A Secret that exists, with the user's password under the key `password`.
   passwordSecret: ""
 
-# A CronJob that takes and verifies a backup. Run `consilium backup init` in the node's pod first
+# A CronJob that takes a backup, and verifies the backups once a week. Run `consilium backup init` in the node's pod first
 # (docs/guides/operators/backup.md).
 backup:
   # A Secret that exists, with the contents of the node's rpc.token under the key `token`. Empty: no CronJob.

@@ -44,7 +44,7 @@ def _everything() -> Metrics:
     metrics.sections(
         defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
     )
-    metrics.backups(lambda: (0, 0), lambda: False)
+    metrics.backups(lambda: (0, 0, 0), lambda: False)
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.repair(RepairReport()._asdict)

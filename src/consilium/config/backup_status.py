@@ -19,8 +19,12 @@ RESTORED_FILE: Final = "database.restored"
 """A marker in the data folder: the node has not yet applied the ledger's erasures to the restored database."""
 BYTES_MAX: Final = 16 * 1024 * 1024
 HOUR_MS: Final = 3_600_000
+DAY_MS: Final = 24 * HOUR_MS
 OVERDUE_MS: Final = 26 * HOUR_MS
-"""The age at which a backup is overdue. It gives a daily backup two hours to finish and to be verified."""
+"""The age at which a backup is overdue. It gives a daily backup two hours to finish."""
+VERIFICATION_DUE_MS: Final = 7 * DAY_MS - 12 * HOUR_MS
+"""The age at which a nightly job verifies again. That is the seventh night, even if the job starts a little early."""
+VERIFICATION_OVERDUE_MS: Final = 8 * DAY_MS
 
 
 class BackupStatus(msgspec.Struct, frozen=True):
@@ -44,6 +48,11 @@ class BackupStatus(msgspec.Struct, frozen=True):
     keys: str = ""
     journaled: dict[str, int] = {}
 
+    @property
+    def latest_ms(self) -> int:
+        """When the newest known backup was taken. After a restore, only a verification may have found one."""
+        return max(self.newest_ms, self.verified_ms)
+
 
 def read_status(data_dir: Path) -> BackupStatus:
     """Return the recorded status. A missing or unreadable file means that no backup is known."""
@@ -53,28 +62,31 @@ def read_status(data_dir: Path) -> BackupStatus:
         return BackupStatus()
 
 
-def verified_or_configured_ms(config: Config) -> int | None:
-    """Return when the newest verified backup was taken, or else when the backup key was written.
+def overdue(config: Config, now_ms: int) -> str:
+    """Return a warning if the newest backup or the newest verified one is too old, or an empty string.
 
-    The result is None if backups are not configured.
+    The first backup must be taken and verified within OVERDUE_MS of the time when the backup key was written.
     """
     if not config.backup.target:
-        return None
-    if verified_ms := read_status(config.data_dir).verified_ms:
-        return verified_ms
-    try:
-        return (config.folder / config.backup.key_file).stat().st_mtime_ns // 1_000_000
-    except OSError:
-        return 0
-
-
-def overdue(since_ms: int | None, now_ms: int) -> str:
-    """Return a warning if more than OVERDUE_MS have passed since `since_ms`, the result of `verified_or_configured_ms`.
-    Otherwise return an empty string.
-    """
-    if since_ms is None or now_ms - since_ms <= OVERDUE_MS:
         return ""
-    return f"a backup is overdue: none from the last {OVERDUE_MS // HOUR_MS} hours has been verified"
+    status, hours = read_status(config.data_dir), OVERDUE_MS // HOUR_MS
+    if not status.verified_ms:
+        with suppress(OSError):
+            key_written_ms = (config.folder / config.backup.key_file).stat().st_mtime_ns // 1_000_000
+            if now_ms - key_written_ms <= OVERDUE_MS:
+                return ""
+        return f"a backup is overdue: none from the last {hours} hours has been verified"
+    if now_ms - status.latest_ms > OVERDUE_MS:
+        return f"a backup is overdue: none has been taken in the last {hours} hours"
+    if now_ms - status.verified_ms > VERIFICATION_OVERDUE_MS:
+        return f"a backup is overdue: none from the last {VERIFICATION_OVERDUE_MS // DAY_MS} days has been verified"
+    return ""
+
+
+def is_verification_due(config: Config, now_ms: int) -> bool:
+    """Return whether a week has passed without a verified backup, or the last verification found damage."""
+    status = read_status(config.data_dir)
+    return bool(status.damaged) or not 0 <= now_ms - status.verified_ms < VERIFICATION_DUE_MS
 
 
 def not_configured(config: Config, now_ms: int) -> str:

@@ -660,9 +660,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "waiting changes. If you must restore before that, use --stale-journal.",
         ),
         "backup.overdue": _entry(
-            "Backups are configured, but none from the last 26 hours has been verified, or the newest one lacks the "
-            "current keys.",
-            "Run `consilium backup create DIR --verify`, and check the timer or CronJob that should run it daily.",
+            "Backups are configured, but the newest is over 26 hours old or lacks the current keys, or none from the "
+            "last 8 days has been verified.",
+            "Run `consilium backup create DIR --verify`, and check the timer or CronJob that takes the nightly backup.",
         ),
         "backup.unreachable": _entry(
             "The backup target cannot be read or written, or it is not the one that was set up.",

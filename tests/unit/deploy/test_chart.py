@@ -109,6 +109,7 @@ def test_the_backup_job_calls_the_node_and_no_service_selects_it(certificate: st
     (job,) = (one["spec"]["jobTemplate"]["spec"]["template"] for one in found if one["kind"] == "CronJob")
     (container,) = job["spec"]["containers"]
     parse_command(container["args"])
+    assert container["args"][:3] == ["backup", "create", "--verify-weekly"]
     assert container["args"][-1] == f"{scheme}://st-anna-rpc:7200"
     selectors = [one["spec"]["selector"] for one in found if one["kind"] == "Service"]
     assert not any(selector.items() <= job["metadata"]["labels"].items() for selector in selectors)

@@ -56,6 +56,11 @@ def test_the_node_and_the_backup_may_write_to_the_same_target() -> None:
     assert node == backup != []
 
 
+def test_the_nightly_backup_verifies_only_once_a_week() -> None:
+    (command,) = _values(DEPLOY / "systemd" / "consilium-backup.service", "ExecStart")
+    assert command.split()[1:-1] == ["backup", "create", "--verify-weekly"]
+
+
 def test_systemd_does_not_restart_a_node_that_halted_as_inconsistent() -> None:
     assert _final_statuses("consilium") == {HALTED_STATUS, exit_status("wallet.pin_refused")}
 

@@ -43,7 +43,7 @@ spec:
               args:
                 - backup
                 - create
-                - --verify
+                - --verify-weekly
                 - --node-token
                 - /run/backup/token
                 - {{ .Values.backup.nodeUrl | default (printf "%s://%s-rpc:7200" (ternary "https" "http" (ne .Values.rpc.tlsSecret "")) .Release.Name) | quote }}

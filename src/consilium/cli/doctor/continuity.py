@@ -34,10 +34,10 @@ def recovery(node: ExaminedNode) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets))
 def backups(node: ExaminedNode) -> Iterator[Finding]:
-    """Backups are set up, one from the last 26 hours has been verified, and the newest has all keys and tables."""
+    """A backup from the last 26 hours has all keys and tables, and one from the last 8 days has been verified."""
     if reason := backup_status.not_configured(node.config, wall_ms()):
         yield Finding("backup.not_configured", reason)
-    overdue_reason = backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms())
+    overdue_reason = backup_status.overdue(node.config, wall_ms())
     if reason := overdue_reason or backup_status.lacks_keys(node.config) or upgrade_warning(node.config):
         command = shell_command(["consilium", "backup", "create", node.folder, "--verify"])
         yield Finding("backup.overdue", reason, command)

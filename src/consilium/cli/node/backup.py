@@ -20,6 +20,7 @@ from consilium.appkit.cli.timestamps import when
 from consilium.cli.context.nodes import node_config, target
 from consilium.cli.node.missing_report import missing_answer
 from consilium.client.rpc.streaming import download
+from consilium.config.backup_status import is_verification_due
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.loader import Config
 from consilium.config.outbound import outbound_of
@@ -96,6 +97,9 @@ def create(
     then_verify: Annotated[
         bool, option("--verify", "Compare all data, and verify all backups afterwards.")
     ] = False,
+    verify_weekly: Annotated[
+        bool, option("--verify-weekly", "Act like --verify once a week, and while backups are damaged.")
+    ] = False,
     node_token: NodeToken = None,
 ) -> Answer:
     """Back up a running or stopped institution. Only changed data is written.
@@ -105,11 +109,11 @@ def create(
     """
     from consilium.node.backup.service import CREATE_PATH
 
-    path = f"{CREATE_PATH}?compare=all" if then_verify else CREATE_PATH
+    path = CREATE_PATH + ("?compare=all" if then_verify else "?compare=weekly" if verify_weekly else "")
     with report.progress("items") as progress:
-        backup_result = _create_if_stopped(node, lambda item_count: progress(item_count, 0)) or asyncio.run(
-            _run_on_node(node, node_token, path, lambda item_count: progress(item_count, 0))
-        )
+        backup_result = _create_if_stopped(
+            node, lambda item_count: progress(item_count, 0), verify_weekly=verify_weekly
+        ) or asyncio.run(_run_on_node(node, node_token, path, lambda item_count: progress(item_count, 0)))
     summary_text = (
         f"Backup {backup_result['backup']} is complete at height {backup_result['height']}. "
         f"It wrote {backup_result['items_written']} of "
@@ -117,7 +121,8 @@ def create(
     )
     if backup_result.get("warning"):
         summary_text += f"\n{backup_result['warning']}"
-    if not then_verify:
+    # A node of an earlier release does not say whether a verification is due, and expects one every day.
+    if not (then_verify or (verify_weekly and backup_result.get("verification_due", True))):
         return Answer(backup_result, summary_text)
     report.stands(backup_result, lambda console: console.print(summary_text))
     verify_answer = _verify(report, node, node_token, None)
@@ -339,7 +344,9 @@ def _open_database(config: Config) -> Database:
     return open_database(config, open_wallet(config))
 
 
-def _create_if_stopped(folder_or_url: str, progress: Callable[[int], None]) -> dict[str, Any] | None:
+def _create_if_stopped(
+    folder_or_url: str, progress: Callable[[int], None], *, verify_weekly: bool
+) -> dict[str, Any] | None:
     """Create the backup in this process if the node is stopped. Return None if the running node must create it."""
     from consilium.node.stores import disk
     from consilium.node.stores.promises import promise_owner
@@ -359,7 +366,9 @@ def _create_if_stopped(folder_or_url: str, progress: Callable[[int], None]) -> d
             return None
         from consilium.node.backup.create import create_backup
 
-        return create_backup(config, stack.enter_context(_open_database(config)), stores, wall_ms, progress)
+        is_due = is_verification_due(config, wall_ms())
+        result = create_backup(config, stack.enter_context(_open_database(config)), stores, wall_ms, progress)
+        return (result | {"verification_due": is_due}) if verify_weekly else result
 
 
 def _verify(report: Report, folder_or_url: str, token_file: Path | None, recovery_key: Path | None) -> Answer:

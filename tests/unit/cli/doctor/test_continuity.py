@@ -43,7 +43,17 @@ def test_a_backup_is_overdue_after_26_hours_or_a_change_of_keys(sick, tmp_path):
     backup_status.update_status(sick.config.data_dir, journaled=journaled_versions(plugins.schemas()))
     assert reports() == ([], False)
     backup_status.update_status(sick.config.data_dir, verified_ms=long_ago_ms)
+    assert reports() == ([], False), "last night's backup needs no verification"
+    backup_status.update_status(sick.config.data_dir, newest_ms=long_ago_ms)
     assert reports() == (["backup.overdue"], True)
+    nightly_job = f"consilium backup create --verify-weekly {sick.folder}"
+    sick.type(nightly_job)
+    assert reports() == ([], False)
+    assert backup_status.read_status(sick.config.data_dir).verified_ms == long_ago_ms
+    backup_status.update_status(sick.config.data_dir, verified_ms=wall_ms() - 8 * backup_status.DAY_MS - 1)
+    assert reports() == (["backup.overdue"], True)
+    sick.type(nightly_job)
+    assert reports() == ([], False)
 
 
 @pytest.mark.integration

@@ -33,7 +33,7 @@ def everything() -> Metrics:
         defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
     )
     metrics.repair(RepairReport()._asdict)
-    metrics.backups(lambda: (3_600.0, 0.25), lambda: False)
+    metrics.backups(lambda: (60.0, 3_600.0, 0.25), lambda: False)
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.register_failures(lambda: 0, lambda: 0)
