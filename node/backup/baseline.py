@@ -30,6 +30,7 @@ class Baseline:
         tables: The tables' definitions, and the names of those whose changes the journal records.
         files: The status of each file that had settled, by its name in the backup.
         key_store: A digest of the key store, the number of its copy, and the names of that copy's objects.
+        key_count: The number of keys in the key store.
     """
 
     manifest: Manifest | None = None
@@ -39,6 +40,7 @@ class Baseline:
     tables: object = None
     files: dict[Path, tuple[int, ...]] = field(default_factory=dict)
     key_store: tuple[bytes, int, list[str]] = (b"", 0, [])
+    key_count: int | None = None
 
 
 class BackupMemory:

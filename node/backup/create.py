@@ -212,6 +212,7 @@ def _take_backup(
             lambda _: progress(writer.items),
             baseline,
             status.damaged,
+            has_new_items=writer.written > 0,
         )
         backup_number = 1 + max([*earlier_backups, int(status.newest or 0)])
         manifest = Manifest(

@@ -57,10 +57,19 @@ def update_key_store(
     progress: Progress,
     baseline: Baseline,
     damaged: Collection[str],
+    *,
+    has_new_items: bool,
 ) -> int:
-    """Return the number of a current copy of the key store, and write one unless the last backup's copy is current."""
-    digest = _digest_of(key_store)
+    """Return the number of a current copy of the key store, and write one unless the last backup's copy is current.
+
+    A backup without new items needs no key that the last copy lacks, so it counts the keys instead of reading them.
+    """
     earlier_digest, copy_number, names = baseline.key_store
+    with key_store.backend.connection() as connection:
+        key_count = connection.execute(sa.select(sa.func.count()).select_from(PATIENT_KEYS)).scalar_one()
+    is_unchanged = not has_new_items and key_count == baseline.key_count
+    digest = earlier_digest if is_unchanged else _digest_of(key_store)
+    baseline.key_count = key_count
     if (
         digest != earlier_digest
         or key_store.destroyed()

@@ -3,6 +3,7 @@
 import os
 import shutil
 from contextlib import closing, suppress
+from unittest import mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
@@ -393,6 +394,18 @@ def test_an_unchanged_key_store_is_copied_again_only_if_its_copy_is_lost(institu
     assert institution.verify()["problems"] == []
     assert institution.lose_and_restore()["journal"]["complete"]
     assert institution.texts("wallets") == ["Ada", "Bea"]
+
+
+def test_a_backup_after_no_change_reads_no_key_ids_but_saves_a_new_key(institution, monkeypatch):
+    institution.admit(b"a" * 16, "Ada")
+    institution.back_up()
+    institution.back_up()
+    digest_of = mock.Mock(wraps=key_store._digest_of)
+    monkeypatch.setattr(key_store, "_digest_of", digest_of)
+    institution.back_up()
+    digest_of.assert_not_called()
+    institution.database.keys.require(institution.database.patient_ref(b"b" * 16))
+    assert_equals_a_full_backup(institution)
 
 
 def test_the_index_of_an_earlier_release_is_reused_and_learns_which_items_each_key_encrypts(institution):
