@@ -23,6 +23,7 @@ PATIENTS: Final = SCHEMA.table(
     sa.Column("has_plan", sa.Boolean, nullable=False),
     sa.Column("check_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Index("ix_care_plans_patients_has_plan", "has_plan", "patient"),
 )
 """One row for each followed patient. `check_ms` is the time at which the gateway next looks for reminders to send."""
 
@@ -46,6 +47,11 @@ class FollowUp(msgspec.Struct, frozen=True):
     changed_ms: int = 0
     reminded_through: date = date.min
     announced_proposals: tuple[str, ...] = ()
+
+
+@SCHEMA.migration
+def _index_patients_with_plans(operations: object, transaction: DatabaseTransaction) -> None:
+    transaction.rebuild_indexes(PATIENTS, "has_plan")
 
 
 @SCHEMA.after_restore

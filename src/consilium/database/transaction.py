@@ -157,6 +157,13 @@ class DatabaseTransaction:
         """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
         return pages_of(self.connection, table, *conditions)
 
+    def rebuild_indexes(self, table: sa.Table, column: str) -> None:
+        """Create a table's indexes that contain a column, in place of any with the same names. Migrations use this."""
+        for index in table.indexes:
+            if column in index.columns:
+                index.drop(self.connection, checkfirst=True)
+                index.create(self.connection)
+
     def rows_of(self, table: sa.Table, patient: bytes) -> Iterator[sa.Row[Any]]:
         """Yield the rows of the patient with this id on the ledger, in the order of the table's primary key."""
         for page in self.pages(table, table.c[PATIENT] == self.database.patient_ref(patient)):

@@ -62,9 +62,10 @@ ORDERS: Final = SCHEMA.table(
     "orders",
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the slip's view
     patient_column(),
-    sa.Column("state", sa.Text, nullable=False, index=True),
-    sa.Column("sent_ms", sa.BigInteger, nullable=False),
+    sa.Column("state", sa.Text, nullable=False),
+    sa.Column("sent_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("details", sa.LargeBinary, nullable=False),
+    sa.Index("ix_prescription_orders_state", "state", "sent_ms"),
 )
 
 
@@ -99,3 +100,8 @@ def _link_slips_to_the_patients_of_their_drafts(
 def _add_deliveries_and_orders(operations: Operations, transaction: DatabaseTransaction) -> None:
     for table in (DELIVERIES, ORDERS):
         table.create(transaction.connection, checkfirst=True)
+
+
+@SCHEMA.migration
+def _index_orders_by_time(operations: Operations, transaction: DatabaseTransaction) -> None:
+    transaction.rebuild_indexes(ORDERS, "sent_ms")
