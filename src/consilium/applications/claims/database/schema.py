@@ -114,6 +114,14 @@ PAYMENTS: Final = SCHEMA.table(
         until="the database is deleted",
     ),
 )
+PAYMENT_PARTIES: Final = SCHEMA.table(
+    "payment_parties",
+    _key("payment"),
+    _key("party"),  # a keyed hash of the side and the institution
+    _number("sequence"),
+    sa.Index("ix_claims_payment_parties_party", "party", "sequence"),
+    unowned=Unowned("A row names only a payment's payer or provider.", until="the database is deleted"),
+)
 PARTS: Final = SCHEMA.table(
     "payment_parts",
     _key("payment"),
@@ -230,10 +238,14 @@ def _add_patient_payments(operations: object, transaction: DatabaseTransaction) 
 
 @SCHEMA.migration
 def _index_claims_and_payments_in_order(operations: object, transaction: DatabaseTransaction) -> None:
-    for index in (*CLAIMS.indexes, *PAYMENTS.indexes):
-        if "sequence" in index.columns:
-            index.drop(transaction.connection, checkfirst=True)
-            index.create(transaction.connection)
+    for table in (CLAIMS, PAYMENTS):
+        transaction.rebuild_indexes(table, "sequence")
+
+
+@SCHEMA.migration
+def _index_payments_by_party(operations: object, transaction: DatabaseTransaction) -> None:
+    PAYMENT_PARTIES.create(transaction.connection, checkfirst=True)
+    import_module(f"{__package__}.tables").ClaimsTables(transaction).index_payment_parties()
 
 
 @SCHEMA.before_erasure

@@ -325,11 +325,13 @@ class ClaimsDatabase:
         """Return the payment with this ledger id, or None."""
         return await self._read(lambda tables: tables.payment(payment_id))
 
-    async def payment_page(
-        self, offset: int, limit: int, *, newest_first: bool = False
-    ) -> list[KnownPayment]:
-        """Return a page of the payments, by default oldest first."""
-        return await self._read(lambda tables: tables.payment_page(offset, limit, newest_first=newest_first))
+    async def payment_page(self, offset: int, limit: int) -> list[KnownPayment]:
+        """Return a page of the payments, oldest first."""
+        return await self._read(lambda tables: tables.payment_page(offset, limit))
+
+    async def newest_payments(self, side: Side, institution: bytes, limit: int) -> list[KnownPayment]:
+        """Return the institution's payments as payer or provider (`side`), newest first."""
+        return await self._read(lambda tables: tables.newest_payments(side, institution, limit))
 
     async def payments_called(self, names: Names) -> list[KnownPayment]:
         """Return the payments that belong to a remittance with one of these identifiers."""

@@ -21,6 +21,7 @@ from consilium.applications.claims.database.schema import (
     PART_NAMES,
     PARTS,
     PATIENT_PAYMENTS,
+    PAYMENT_PARTIES,
     PAYMENTS,
     QUEUE,
     SETTINGS,
@@ -503,13 +504,14 @@ class ClaimsTables:
                 },
             )
         redacted_payment = PaymentText(replace(remittance, parts=tuple(parts)))
-        row = {
+        row: dict[str, Any] = {
             "key": self._key(known_payment.id),
             "sequence": self._next_in_sequence(),
             "is_committed": is_committed,
             "payment": self._transaction.pack(None, (*known_payment[:3], codec.encode(redacted_payment))),
         }
-        self._transaction.insert_new(PAYMENTS, row)
+        if self._transaction.insert_new(PAYMENTS, row):
+            self._index_parties(row["key"], row["sequence"], known_payment.payer, known_payment.provider)
         search_terms = [
             known_payment.id.hex()[:ID_PREFIX_DIGITS],
             *(name.rpartition("|")[2] for name in remittance.names),
@@ -517,6 +519,25 @@ class ClaimsTables:
         self._index(
             NAMES, known_payment.id, None, {"payment": remittance.names, "typed payment": search_terms}
         )
+
+    def index_payment_parties(self) -> None:
+        """Index the payments that an earlier release has stored by their payers and providers."""
+        for page in self._transaction.pages(PAYMENTS):
+            for row in page:
+                _, payer, provider, _ = self._transaction.unpack(
+                    row.payment, tuple[bytes, bytes, bytes, bytes]
+                )
+                self._index_parties(row.key, row.sequence, payer, provider)
+
+    def _index_parties(self, payment_key: bytes, sequence: int, payer: bytes, provider: bytes) -> None:
+        parties = self._party_key("payer", payer), self._party_key("provider", provider)
+        self._transaction.upsert(
+            PAYMENT_PARTIES,
+            [{"payment": payment_key, "party": party, "sequence": sequence} for party in parties],
+        )
+
+    def _party_key(self, side: Side, institution: bytes) -> bytes:
+        return self._database.lookup("claims.party", side, institution)
 
     def keep_part(self, payment_id: bytes, line_index: int, claim_id: bytes, amount: int) -> None:
         """Store one line of a payment. An amount of 0 may be unknown, so it never replaces a stored amount."""
@@ -538,11 +559,19 @@ class ClaimsTables:
             sa.true() if names is None else PAYMENTS.c.key.in_(self._keys_by_name("payment", names))
         )
 
-    def payment_page(self, offset: int, limit: int, *, newest_first: bool) -> list[KnownPayment]:
-        """Return a page of the committed payments."""
-        order = PAYMENTS.c.sequence.desc() if newest_first else PAYMENTS.c.sequence
-        query = sa.select(PAYMENTS.c.payment).where(PAYMENTS.c.is_committed).order_by(order)
+    def payment_page(self, offset: int, limit: int) -> list[KnownPayment]:
+        """Return a page of the committed payments, oldest first."""
+        query = sa.select(PAYMENTS.c.payment).where(PAYMENTS.c.is_committed).order_by(PAYMENTS.c.sequence)
         return self._payments_of(query.offset(min(offset, ROW_NUMBER_MAX)).limit(limit))
+
+    def newest_payments(self, side: Side, institution: bytes, limit: int) -> list[KnownPayment]:
+        """Return the newest committed payments in which the institution is the payer or the provider (`side`)."""
+        query = (
+            sa.select(PAYMENTS.c.payment)
+            .join_from(PAYMENT_PARTIES, PAYMENTS, PAYMENTS.c.key == PAYMENT_PARTIES.c.payment)
+            .where(PAYMENT_PARTIES.c.party == self._party_key(side, institution), PAYMENTS.c.is_committed)
+        )
+        return self._payments_of(query.order_by(PAYMENT_PARTIES.c.sequence.desc()).limit(limit))
 
     def payments_like(self, number: str, id_prefix: str) -> list[KnownPayment]:
         """Return the committed payments that may have this number, or an id that starts with these digits."""
@@ -610,7 +639,7 @@ class ClaimsTables:
                 table.delete().where(table.c.key == key, ~table.c.is_committed)
             ).rowcount:
                 self._transaction.execute(NAMES.delete().where(NAMES.c.key == key))
-                for parts_table in (PARTS, PART_NAMES):
+                for parts_table in (PARTS, PART_NAMES, PAYMENT_PARTIES):
                     self._transaction.execute(parts_table.delete().where(parts_table.c.payment == key))
         self._transaction.execute(_DELETE_OUTBOX_ENTRY, {"object_key": key})
 

@@ -1,21 +1,29 @@
-"""The billing desk's list of payments reads only the newest ones."""
+"""The billing desk's list of payments reads only the newest ones on the requested side."""
 
-from types import SimpleNamespace
+import pytest
 
-from consilium.applications.claims.routes.desk import payments
+from consilium.applications.claims.database import schema
+from consilium.applications.claims.database.store import BOOK_FILE, ClaimsDatabase
+from consilium.applications.claims.tests.store_fixtures import ENTRY, PAYMENT
+from consilium.database import versions
+from consilium.database.schema import STORES
+from tests.support.databases import store_location
+
+OWN_INSTITUTION, OTHER_INSTITUTION = b"u" * 16, b"t" * 16
 
 
-async def test_the_list_pages_past_the_other_sides_payments_and_stops_at_its_limit(monkeypatch):
-    monkeypatch.setattr(payments, "ROWS_MAX", 1)
-    stored = [SimpleNamespace(id=number, payer="us" if number % 3 == 0 else "them") for number in range(20)]
-    offsets = []
-
-    async def payment_page(offset, limit, *, newest_first):
-        offsets.append(offset)
-        return (stored[::-1] if newest_first else stored)[offset : offset + limit]
-
-    office = SimpleNamespace(
-        book=SimpleNamespace(payment_page=payment_page), session=SimpleNamespace(identity="us")
-    )
-    newest_payments = await payments._newest_payments(SimpleNamespace(office=office), "payer")
-    assert ([payment.id for payment in newest_payments], offsets) == ([18, 15], [0, 2, 4])
+@pytest.mark.parametrize("is_migrated", [False, True])
+async def test_the_list_skips_the_other_sides_payments_and_stops_at_its_limit(database, is_migrated):
+    async with ClaimsDatabase(store_location(database, BOOK_FILE)) as store:
+        for number in (*range(22), 15):  # Storing a payment again does not make it newer.
+            payer, provider = (OWN_INSTITUTION, OTHER_INSTITUTION)[:: 1 if number % 3 == 0 else -1]
+            payment = PAYMENT._replace(id=bytes([number]) * 16, payer=payer, provider=provider)
+            await store.keep_payment(payment, ENTRY if number == 21 else None)
+        if is_migrated:
+            with database.write() as transaction:
+                schema.PAYMENT_PARTIES.drop(transaction.connection)
+                transaction.execute(STORES.update().where(STORES.c.name == "claims").values(version=6))
+            versions.upgrade(database, schema.SCHEMA)
+        for side, numbers in (("payer", [18, 15]), ("provider", [20, 19])):
+            payments = await store.newest_payments(side, OWN_INSTITUTION, 2)
+            assert [payment.id[0] for payment in payments] == numbers

@@ -31,7 +31,9 @@ async def list_payments(context: Context, request: Request) -> Response:
     """
     presenter, side = await Presenter.of(context), request.parameters.side
     claims_context = presenter.office
-    own_payments = await _newest_payments(presenter, side)
+    own_payments = await claims_context.book.newest_payments(
+        side, claims_context.session.identity, ROWS_MAX + 1
+    )
     amounts_due = await claims_context.paying.due() if side == "payer" else []
     settings, day = context.settings.unattended, dates.day_of(context.session.clock_ms)
     staff_amounts = [
@@ -45,23 +47,6 @@ async def list_payments(context: Context, request: Request) -> Response:
     )
     rows = [_summary(presenter, payment) for payment in own_payments[:ROWS_MAX]]
     return presenter.response(DeskPayments(due_payments, rows, len(own_payments) > ROWS_MAX, reserved_count))
-
-
-async def _newest_payments(presenter: Presenter, side: str) -> list[KnownPayment]:
-    """Return the institution's payments as payer or provider, newest first, until there are more than ROWS_MAX."""
-    claims_context, offset = presenter.office, 0
-    payments_by_id: dict[bytes, KnownPayment] = {}  # A new payment moves an older one to the next page.
-    while len(payments_by_id) <= ROWS_MAX:
-        page = await claims_context.book.payment_page(offset, ROWS_MAX + 1, newest_first=True)
-        payments_by_id |= {
-            payment.id: payment
-            for payment in page
-            if getattr(payment, side) == claims_context.session.identity
-        }
-        if len(page) <= ROWS_MAX:
-            break
-        offset += len(page)
-    return list(payments_by_id.values())
 
 
 async def payment_detail(context: Context, request: Request) -> Response:

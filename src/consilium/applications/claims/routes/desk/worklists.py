@@ -127,7 +127,9 @@ async def _rejected(presenter: Presenter) -> list[DeskFailure]:
 
 async def _payer_list(presenter: Presenter, worklist_name: str) -> DeskWorklist:
     claims_context = presenter.office
-    claim_ids = await claims_context.book.open_ids("payer", claims_context.session.identity)
+    claim_ids = await claims_context.book.open_ids(
+        "payer", claims_context.session.identity, SCANNED_CLAIMS_MAX + 1
+    )
     states = await _states(claims_context, claim_ids)
     undecided_states = {
         claim_id: state for claim_id, state in states.items() if state and status_of(state) in _WAITING
