@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any, NamedTuple
 
 import sqlalchemy as sa
@@ -73,3 +74,13 @@ def revocation_list(transaction: DatabaseTransaction, key_id: str) -> Revocation
         raise UNKNOWN_KEY(key_id[:60])
     revoked_query = sa.select(RIDS.c.rid).where(RIDS.c.kid == key_id, RIDS.c.is_revoked)
     return RevocationList(key_id, "rid", version, sorted(transaction.execute(revoked_query).scalars()))
+
+
+def revoked_among(transaction: DatabaseTransaction, revocation_ids: Collection[str]) -> dict[str, list[str]]:
+    """Return those of the revocation ids that are revoked, grouped by the id of their key."""
+    revoked_ids_by_key: dict[str, list[str]] = {}
+    for revocation_id in revocation_ids:
+        row = transaction.execute(RIDS.select().where(RIDS.c.rid == revocation_id)).first()
+        if row is not None and row.is_revoked:
+            revoked_ids_by_key.setdefault(row.kid, []).append(row.rid)
+    return revoked_ids_by_key

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -13,7 +13,7 @@ from consilium.appkit import PUBLIC, Context, FhirOperation, Request, Response, 
 from consilium.applications.vaccination.database import keys
 from consilium.applications.vaccination.database.cards import IssuedCard
 from consilium.applications.vaccination.errors import BAD_TRUST_LIST
-from consilium.applications.vaccination.formats.health_cards import inputs, qr_codes, trust, verification
+from consilium.applications.vaccination.formats.health_cards import inputs, jws, qr_codes, trust, verification
 from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.routes import issue_parameters
 from consilium.applications.vaccination.routes.paths import patient_in_path
@@ -94,12 +94,13 @@ async def verify(context: Context, request: Request) -> dict[str, Any]:
     registry, now_s = DoseRegistry(context), context.session.clock_ms / 1000
     await registry.catch_up()
     institution_name = context.institution_name(context.session.identity)
+    presented = await asyncio.to_thread(inputs.read, request.body)
+    revocation_ids = await asyncio.to_thread(_revocation_ids, presented)
     own_issuer = await registry.store.run(
-        lambda transaction: _own_issuer(transaction, registry.iss, institution_name)
+        lambda transaction: _own_issuer(transaction, registry.iss, institution_name, revocation_ids)
     )
 
     def verify_body() -> dict[str, Any]:
-        presented = inputs.read(request.body)
         return verification.describe(
             presented, _load_trust_list(context) | {own_issuer.iss: own_issuer}, now_s
         )
@@ -177,14 +178,27 @@ def _resource_links(context: Context, issued_cards: Sequence[IssuedCard]) -> lis
     ]
 
 
-def _own_issuer(transaction: DatabaseTransaction, iss: str, institution_name: str) -> trust.Issuer:
+def _revocation_ids(presented: inputs.Presented) -> set[str]:
+    """Return the revocation ids that the cards claim, without verifying their signatures."""
+    revocation_ids = set()
+    for compact_jws in presented.cards:
+        with suppress(Refused):  # The verification reports a malformed card.
+            if revocation_id := jws.decode(compact_jws).rid:
+                revocation_ids.add(revocation_id)
+    return revocation_ids
+
+
+def _own_issuer(
+    transaction: DatabaseTransaction, iss: str, institution_name: str, revocation_ids: Collection[str]
+) -> trust.Issuer:
+    """Return this institution as an issuer, with revocation lists that cover only the given ids."""
     public_keys = [key.public for key in keys.published(transaction)]
-    return trust.Issuer(
-        iss,
-        institution_name,
-        public_keys,
-        [keys.revocation_list(transaction, key.kid) for key in public_keys],
-    )
+    revoked_ids_by_key = keys.revoked_among(transaction, revocation_ids)
+    revocation_lists = [
+        trust.RevocationList(key.kid, "rid", key.crl_version or 0, revoked_ids_by_key.get(key.kid, []))
+        for key in public_keys
+    ]
+    return trust.Issuer(iss, institution_name, public_keys, revocation_lists)
 
 
 def _load_trust_list(context: Context) -> trust.TrustList:

@@ -106,3 +106,13 @@ def test_a_vxu_dose_is_converted_as_stated_but_certifiable_only_if_given(
     assert fhir.read_dose(given, patient, None)[1] == PersonName("Lovelace", ("Ada",))
     with pytest.raises(Refused, match="bad_entry"):
         fhir.read_dose(other, patient, None)
+
+
+def test_only_the_presented_cards_are_looked_up_for_revocation(database: Database) -> None:
+    issued_cards = [jws.decode(issue(database, [certified(number)])[0].jws) for number in range(3)]
+    valid_id, revoked_id, other_revoked_id = (str(card.rid) for card in issued_cards)
+    with database.write() as transaction:
+        for revocation_id in (revoked_id, other_revoked_id):
+            cards.revoke(transaction, b"", revocation_id)
+        revoked_ids_by_key = keys.revoked_among(transaction, [valid_id, revoked_id, "unknown"])
+    assert revoked_ids_by_key == {issued_cards[0].kid: [revoked_id]}
