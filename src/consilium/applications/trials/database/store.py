@@ -55,6 +55,7 @@ class SiteLog:
         self.path: Final = self._location.path
         self.people: Final[dict[bytes, Person]] = {}
         self.entries: Final[list[Entry]] = []
+        self.entry_count = 0
         self.current_entries: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
         self.invitations: Final[list[Asked]] = []
@@ -72,10 +73,15 @@ class SiteLog:
         return cls(Path(FOLDER, f"{trial_id.hex()}{SUFFIX}"), database)
 
     @classmethod
-    async def snapshot(cls, database: Database, trial_id: bytes) -> SiteLog:
-        """Return the current contents of a trial's default log, without waiting for its lock. The copy is read-only."""
+    async def snapshot(
+        cls, database: Database, trial_id: bytes, *, only_invitations: bool = False
+    ) -> SiteLog:
+        """Return the current contents of a trial's default log, without waiting for its lock. The copy is read-only.
+
+        With `only_invitations`, the copy has only `invitations` and `entry_count`.
+        """
         log = cls.of_trial(database, trial_id)
-        await asyncio.to_thread(lambda: log._load(log._open()))
+        await asyncio.to_thread(lambda: log._load(log._open(), only_invitations=only_invitations))
         return log
 
     async def __aenter__(self) -> SiteLog:
@@ -156,17 +162,20 @@ class SiteLog:
         self._key = log_key(database, self.path)
         return database
 
-    def _load(self, database: Database) -> None:
+    def _load(self, database: Database, *, only_invitations: bool = False) -> None:
         from consilium.applications.trials.database.tables import LogTables
 
         with database.read() as transaction:
             tables = LogTables(transaction, self._key)
+            self.invitations.extend(tables.invitations())
+            if only_invitations:
+                self.entry_count = tables.entry_count()
+                return
             for person in tables.people():
                 self._index_person(person)
             for entry in tables.entries():
                 self._index_entry(entry)
             self.batches.update((batch.number, batch) for batch in tables.batches())
-            self.invitations.extend(tables.invitations())
 
     def _write(self, change: Callable[[LogTables], None]) -> None:
         from consilium.applications.trials.database.tables import LogTables
@@ -181,4 +190,5 @@ class SiteLog:
 
     def _index_entry(self, entry: Entry) -> None:
         self.entries.append(entry)
+        self.entry_count += 1
         self.current_entries[entry.participant, entry.what] = entry

@@ -106,6 +106,11 @@ class LogTables:
         """Return the entries in order."""
         return [entry for _, entry in self._values(ENTRIES, Entry)]
 
+    def entry_count(self) -> int:
+        """Return the number of entries without reading them. They are numbered from 1, without gaps."""
+        query = sa.select(sa.func.max(ENTRIES.c.number)).where(ENTRIES.c.log == self._log_id)
+        return self._transaction.execute(query).scalar() or 0
+
     def batches(self) -> list[Batch]:
         """Return the batches in order."""
         return [batch for _, batch in self._values(BATCHES, Batch)]

@@ -224,7 +224,7 @@ async def detail(context: Context, request: Request) -> Response:
 
 async def recruitment_lists(context: Context, request: Request) -> Response:
     """List the volunteers and the invited patients."""
-    trials, volunteers, invited_rows = await _site_trials(context), [], []
+    trials, volunteers, invited_rows = await _site_trials(context, only_invitations=True), [], []
     names = await context.names(
         {patient for trial in trials for patient in recruiting.already_invited(trial.log)}
     )
@@ -248,20 +248,21 @@ async def recruitment_lists(context: Context, request: Request) -> Response:
     )
 
 
-async def _site_trials(context: Context) -> list[SiteTrial]:
+async def _site_trials(context: Context, *, only_invitations: bool = False) -> list[SiteTrial]:
     session = context.session
     # The event also names the sponsor, so it may be about another institution's admission.
     trial_ids = await queries.subjects(session, session.identity, ADMITTED.name, 0)
     return [
-        await _site_trial(context, trial_id)
+        await _site_trial(context, trial_id, only_invitations=only_invitations)
         for trial_id in trial_ids
         if await session.state(SITES, trial_id, session.identity)
     ]
 
 
-async def _site_trial(context: Context, trial_id: bytes) -> SiteTrial:
+async def _site_trial(context: Context, trial_id: bytes, *, only_invitations: bool = False) -> SiteTrial:
     session, zone = context.session, zone_of(context)
-    overview, log = await queries.look(session, trial_id), await SiteLog.snapshot(context.database, trial_id)
+    overview = await queries.look(session, trial_id)
+    log = await SiteLog.snapshot(context.database, trial_id, only_invitations=only_invitations)
     study_settings, now_ms = context.settings.studies.get(trial_id.hex(), Study()), await session.tip_ms()
     site, randomisation_setup, form = (
         overview.sites[session.identity],
@@ -281,7 +282,7 @@ async def _site_trial(context: Context, trial_id: bytes) -> SiteTrial:
             study_settings.strata[number] if number < len(study_settings.strata) else str(number)
             for number in strata
         ],
-        unsubmitted_entries=max(0, len(log.entries) - site.entries),
+        unsubmitted_entries=max(0, log.entry_count - site.entries),
     )
     return SiteTrial(row, overview, log, study_settings, now_ms, zone)
 

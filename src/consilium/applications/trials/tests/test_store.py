@@ -136,3 +136,15 @@ async def test_text_that_could_not_be_decoded_later_is_not_written(log) -> None:
         await book.add(replace(entry(1), value="ü\n" * 1_000))
     async with SiteLog(log) as book:
         assert (len(book.entries), book.person("p01")) == (1, book.people[WHO])
+
+
+async def test_a_snapshot_of_the_invitations_counts_the_entries_without_loading_them(database):
+    async with SiteLog.of_trial(database, b"t" * 16) as log:
+        await log.save_person(PERSON)
+        await log.save_invitation(ASKED)
+        for number in (1, 2):
+            await log.add(entry(number))
+    snapshot = await SiteLog.snapshot(database, b"t" * 16, only_invitations=True)
+    assert (snapshot.invitations, snapshot.entry_count, log.entry_count) == ([ASKED], 2, 2)
+    assert not snapshot.entries
+    assert not snapshot.people
