@@ -20,6 +20,7 @@ READS_EVERYTHING: Final = {
     "task Supervisor.supervise (replication)": "Its garbage collection looks for envelopes that were never anchored.",
     "task Supervisor.supervise (vault verification)": "It verifies every stored envelope against its anchor.",
     "GET /apps/vaccination/.well-known/crl/{kid}.json": "The response is the list of all revoked cards.",
+    "GET /apps/devices/alerts": "The response is the list of all open alerts. It reads no closed one.",
 }
 """The justified exceptions."""
 
@@ -31,25 +32,26 @@ BELOW_THEIR_LIMIT: Final = {
     "GET /apps/vaccination/doses": "It stops at ROWS_PER_STATE_MAX, which the rarer states do not reach.",
     "GET /cds-services/care-plans/worklist": "It reads one page of patients, which the test's plans do not fill.",
     "SDK own_records.readings_of": "A proof needs its commitment, which has at most LINES_PER_BATCH_MAX entries.",
+    "patient's call messages.overview": "Each batch of patients brings a health tip. It stops at TIPS_SHOWN_MAX.",
 }
 """The operations that grow in the test although their code has a limit. The test does not prove those limits."""
 
 KNOWN_FAULTS: Final = {
     "GET /apps/audit/accesses": "It counts all accesses of the period for the total.",
-    "GET /apps/claims/desk/claims?view=undecided as claims-reviewer": "It decrypts the id of every open claim.",
-    "GET /apps/claims/desk/payments as claims-reviewer": "It reads every open claim, to find the amounts due.",
-    "GET /apps/devices/alerts": "It reads every open alert with its readings.",
+    "GET /apps/claims/desk/payments?side=payer as claims-reviewer": "It reads every open claim for the amounts due.",
     "GET /apps/devices/devices": "It reads every device's assignments before it applies its limit.",
     "GET /apps/messages/tips": "It counts the subscribers one by one.",
     "GET /apps/trials/participants": "It reads every participant's log before it applies its limit.",
-    "GET /apps/trials/recruitment": "It reads every participant's log and every answer.",
+    "GET /apps/trials/recruitment": "It reads every trial, invitation and answer.",
     "POST /apps/prescription/worklist as pharmacist": "It reads every open order of the pharmacy.",
-    "POST /apps/vaccination/verifications": "It loads all revoked cards of a key, instead of looking up one.",
     "POST /staff/desk/prescription/held as pharmacist": "It reads every held prescription before it applies its limit.",
     "job devices.gateway": "It reads the latest readings of every monitored patient once a minute.",
-    "job prescription.orders": "It scans the orders for expired ones, because `sent_ms` has no index.",
 }
-"""The operations that grow and should not. Nothing justifies them: fix one, and delete its line."""
+"""The operations that grow and should not. Nothing justifies them: fix one, and delete its line.
+
+Two more faults do not show in the test's data. `erasure.pending` reads the event of every erasure request, and the page
+of one trial participant loads that trial's whole log.
+"""
 
 _WRITING_ROUTES: Final = """
         /cds-services/{hook}/feedback /smart/shift /staff/patients
@@ -79,9 +81,7 @@ UNMEASURED: Final = {
     **_each("It needs a large file, which the demo lacks.", "RPC", "custodian.piece"),
     **_each("It needs a network without a quorum.", "RPC", "summary.open"),
     **_each("It needs a video call.", "RPC", "rooms.relays"),
-    **_each(
-        "It has no sample yet.", "RPC", "corrections.list patients.call readings.open staff.names vault.get"
-    ),
+    "RPC readings.open": "It has no sample yet. Current clients call `readings.page` instead.",
     **_each(
         "It needs an identity provider or an app that the demo lacks.",
         "GET",

@@ -13,11 +13,16 @@ from urllib.parse import quote
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.roles import family
+from consilium.client import patient_requests
 from consilium.client.operations.charts import own_records, patient_data
+from consilium.client.operations.identity import staff
 from consilium.client.operations.network import credentials, governance, history
 from consilium.client.operations.records import erasure, writing
+from consilium.client.patient_calls import PatientChannel
+from consilium.client.rpc.patient_requests import LIST_CORRECTIONS, CorrectionRequests
 from consilium.client.wallet import pseudonyms
 from consilium.contracts.people.identity import IDENTITIES
+from consilium.contracts.records.records import RECORDS
 from consilium.gateway.oversight.routes import with_built_in
 from consilium.gateway.smart.scopes import PERMISSION
 from consilium.testkit.simulation.callers import Caller, Reply
@@ -113,7 +118,7 @@ GETS: Final = {
     """,
     "claims-reviewer": """
         /apps/claims/claims?all=true&limit=2 /apps/claims/desk/claims?view=undecided /apps/claims/desk/members
-        /apps/claims/desk/payments
+        /apps/claims/desk/payments /apps/claims/desk/payments?side=payer
         /apps/claims/desk/claims/{payer_claim}?side=payer /apps/claims/desk/members/{member}?side=payer
     """,
     "pharmacist": """
@@ -161,6 +166,16 @@ POSTS: Final = (
     ("pharmacist", "/apps/prescription/worklist", {}),
 )
 """The samples of routes that read although their method is POST. A text is sent as a form."""
+
+PATIENT_CALLS: Final = (
+    "claims.payments",
+    "claims.status",
+    "messages.overview",
+    "prescription.inbox",
+    "rewards.goals",
+    "visit.appointments",
+)
+"""The calls with which the patient's portal opens each application."""
 
 FUZZER_READS: Final = ("/cds-services/patient-view", "/cds-services/order-sign", "/fhir/Patient/$match")
 FUZZER_WRITES: Final = ("/fhir/Group/fuzzed", "/fhir/List/fuzzed", "/fhir/Subscription")
@@ -226,6 +241,10 @@ class Samples:
             for key in keys:
                 value = _child(value, key)
             self._ids[name] = value
+        record = await authority.state(
+            RECORDS, bytes.fromhex(self._ids["provenance"].removeprefix("ledger-"))
+        )
+        self._ids["envelope"] = record.envelope.hex()
 
     async def log_in(self) -> None:
         """Renew every token, so that no sample pays for a login."""
@@ -249,7 +268,11 @@ class Samples:
         }
         needs_query |= {"/smart/authorize", "/smart/callback"}  # The sample "login" calls these.
         for path in plain_paths:
-            if path not in needs_query - {"/apps/audit/accesses", "/apps/claims/desk/claims"}:
+            if path not in needs_query - {
+                "/apps/audit/accesses",
+                "/apps/claims/desk/claims",
+                "/apps/claims/desk/payments",
+            }:
                 requests.append(("supplier" if "/epcis" in path else "doctor", "GET", path, None))
         for role, method, path, body in requests:
             name = (
@@ -262,6 +285,7 @@ class Samples:
             if request.path in FUZZER_READS:
                 samples[f"POST {request.path}"] = partial(self._post, request.path, request.body)
         samples |= {"login": self.log_in, "export of a group": self._export}
+        samples |= {f"patient's call {name}": partial(self._call_as_patient, name) for name in PATIENT_CALLS}
         return samples | dict(self._rpc_samples()) | dict(self._sdk_samples())
 
     def _rpc_samples(self) -> Iterator[tuple[str, Sample]]:
@@ -289,6 +313,7 @@ class Samples:
             "receipt.extend": {"receipt": ids["receipt"]},
             "events.list": {"kinds": ["identity.suspended"], "subject": institution},
             "keys.exposed": {"institution": institution, "until_ms": hospital.clock_ms},
+            "vault.get": {"digest": ids["envelope"]},
             "readings.list": {"since_ms": 2**50},
         }
         for method, params in calls.items():
@@ -305,13 +330,21 @@ class Samples:
             partial(history.records_of, hospital.rpc, patient.account),
             partial(history.consents_of, hospital.rpc, patient.account),
             partial(history.accesses_of, hospital.rpc, patient.account),
+            partial(staff.names_of, patient.session, [bytes.fromhex(self._ids["doctor"])]),
             partial(erasure.pending, hospital),
             partial(writing.unfounded, hospital.rpc),
             partial(governance.proposals, hospital.rpc),
             partial(pseudonyms.institutions_of, hospital.rpc),
         )
+        corrections = (hospital.identity, LIST_CORRECTIONS, patient.account, b"", CorrectionRequests)
+        yield f"RPC {LIST_CORRECTIONS}", partial(patient_requests.send, patient.session, *corrections)
         for call in calls:
             yield f"SDK {call.func.__module__.rpartition('.')[2]}.{call.func.__name__}", call
+
+    async def _call_as_patient(self, name: str) -> None:
+        demo, (application, call) = self._region.demo, name.split(".")
+        hospital = demo.session(DemoSite.HOSPITAL).identity
+        await (await PatientChannel.open(demo.patients[0].session, application, hospital)).call(call)
 
     def _add_service(self, name: str, role: str) -> None:
         """Register the fuzzer's backend service at the hospital where a role works."""

@@ -1,0 +1,128 @@
+"""The queries whose tables the simulated region does not fill cost the same at two sizes, also after a migration."""
+
+from functools import partial
+
+import pytest
+import sqlalchemy as sa
+
+from consilium.applications.claims.database import schema as claims
+from consilium.applications.claims.database.tables import ClaimsTables
+from consilium.applications.datasets.database import store as datasets
+from consilium.applications.devices.database import alerts, schema as devices
+from consilium.applications.prescription.database import deliveries, schema as prescription
+from consilium.applications.rewards.database import goals, schema as rewards
+from consilium.database import care_plans, filings, versions
+from consilium.database.schema import STORES
+from tests.support.databases import database as database, database_url as database_url
+
+on_sqlite = pytest.mark.parametrize("database_url", [""], ids=["sqlite"])
+
+NOW_MS = 1_800_000_000_000
+QUERIES = {
+    "expired orders": (
+        prescription.SCHEMA,
+        prescription.ORDERS,
+        {"state": "accepted", "sent_ms": NOW_MS},
+        partial(deliveries.sweep, now_ms=NOW_MS),
+    ),
+    "due goals": (
+        rewards.SCHEMA,
+        rewards.PARTICIPANTS,
+        {"due_ms": NOW_MS + 1},
+        partial(goals.due, now_ms=NOW_MS, limit=5),
+    ),
+    "unfunded payouts": (
+        datasets.SCHEMA,
+        datasets.PAYMENTS,
+        {"is_funded": True},
+        partial(datasets.unfunded, limit=5),
+    ),
+    "patients with plans": (
+        care_plans.SCHEMA,
+        care_plans.PATIENTS,
+        {"has_plan": False},
+        lambda transaction: care_plans.with_plans(transaction.database, 0, 5),
+    ),
+    "open alerts": (devices.SCHEMA, devices.ALERTS, {"state": "closed"}, alerts.open_alerts),
+    "payments on one side": (
+        claims.SCHEMA,
+        claims.PAYMENTS,
+        {"is_committed": True},
+        lambda transaction: ClaimsTables(transaction).newest_payments("payer", bytes(16), 5),
+    ),
+}
+"""Each query's store and table, the values of the rows that it must skip, and the function that runs it."""
+
+EARLIER_INDEXES = (
+    (prescription.SCHEMA, 4, prescription.ORDERS, "sent_ms", {"ix_prescription_orders_state": "state"}),
+    (care_plans.SCHEMA, 1, care_plans.PATIENTS, "has_plan", {}),
+)
+"""A released store's version, the table and column whose indexes have changed since, and their earlier form."""
+
+
+def add_rows(transaction, table, numbers, values):
+    """Insert rows that cannot be decrypted, so that a query fails if it returns one."""
+    for number in numbers:
+        fillers = {bytes: number.to_bytes(16), int: number, str: "", bool: False}
+        transaction.execute(
+            table.insert(), {column.name: fillers[column.type.python_type] for column in table.c} | values
+        )
+
+
+def count_steps(transaction, query):
+    """Return the number of instructions that SQLite executes for a query."""
+    steps, connection = [], transaction.connection.connection.driver_connection
+    query(transaction)  # The first run also reads the schema and the keys.
+    connection.set_progress_handler(partial(steps.append, None), 1)
+    query(transaction)
+    connection.set_progress_handler(None, 1)
+    return len(steps)
+
+
+@on_sqlite
+@pytest.mark.parametrize("name", QUERIES)
+def test_a_query_does_not_read_the_rows_that_it_leaves_out(database, name):
+    schema, table, values, query = QUERIES[name]
+    database.prepare(schema)
+    step_counts = []
+    with database.write() as transaction:
+        for numbers in (range(10), range(10, 60)):
+            add_rows(transaction, table, numbers, values)
+            step_counts.append(count_steps(transaction, query))
+    assert 0 < step_counts[0] == step_counts[1]
+
+
+@on_sqlite
+def test_the_changed_charts_are_read_only_up_to_the_limit(database):
+    database.prepare(filings.SCHEMA)
+    step_counts = []
+    with database.write() as transaction:
+        for numbers in (range(10), range(10, 60)):
+            for number in numbers:
+                filings.note(transaction, number.to_bytes(16), filings.FOLLOWED_TYPES, number)
+            step_counts.append(
+                count_steps(transaction, partial(filings.changed, resource_type="Immunization", limit=5))
+            )
+    assert 0 < step_counts[0] == step_counts[1]
+
+
+@pytest.mark.parametrize(("schema", "version", "table", "column", "earlier_indexes"), EARLIER_INDEXES)
+def test_a_released_store_gets_the_current_indexes(database, schema, version, table, column, earlier_indexes):
+    database.prepare(schema)
+    with database.write() as transaction:
+        add_rows(transaction, table, range(3), {})
+        for index in table.indexes:
+            if column in index.columns:
+                index.drop(transaction.connection)
+        earlier_table = sa.Table(table.name, sa.MetaData(), *map(sa.Column, earlier_indexes.values()))
+        for name, indexed_column in earlier_indexes.items():
+            sa.Index(name, earlier_table.c[indexed_column]).create(transaction.connection)
+        transaction.execute(STORES.update().where(STORES.c.name == schema.name).values(version=version))
+    versions.upgrade(database, schema)
+    with database.read() as transaction:
+        connection = transaction.connection
+        stored_indexes = sa.inspect(connection).get_indexes(table.name, connection.schema_for_object(table))
+        assert len(transaction.execute(table.select()).all()) == 3
+    assert {index["name"]: index["column_names"] for index in stored_indexes} == {
+        index.name: index.columns.keys() for index in table.indexes
+    }
