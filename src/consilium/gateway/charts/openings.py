@@ -283,7 +283,8 @@ class Opening:
                 envelope_bytes_max=charts.WHOLE_BYTES_MAX,
             )
         except Refused as refusal:
-            if _is_outage(refusal) or refusal.code in ENDED:
+            is_too_large = refusal.code == "custodian.release_too_large"
+            if (_is_outage(refusal) and not is_too_large) or refusal.code in ENDED:
                 raise
             self._covered_ids.clear()  # A request by id reports what is wrong with each record.
             return
