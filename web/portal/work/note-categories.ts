@@ -87,3 +87,7 @@ class NoteCategories extends Part {
   }
 }
 customElements.define("cs-note-categories", NoteCategories);
+
+/** Returns the `meta` of a note with this text, from the <cs-note-categories> on a page. */
+export const chosenMeta = (page: Element, text: string): ReturnType<NoteCategories["metaFor"]> =>
+  (page.querySelector("cs-note-categories") as NoteCategories).metaFor(text);

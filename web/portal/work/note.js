@@ -13,7 +13,7 @@ import { LOGGED_OUT } from "../parts/refusal.js";
 import { clinicianSource } from "../records/clinician-source.ts";
 import { SourceController } from "../records/controller.ts";
 import "../records/release.ts";
-import "./note-categories.ts";
+import { chosenMeta } from "./note-categories.ts";
 import { ELSEWHERE, Keeper } from "./note-keeper.js";
 import { banner, entitle, patientOf } from "./patient.js";
 
@@ -98,7 +98,7 @@ class Note extends Page {
       require(this.keeper.kept?.text === this.text, "rpc.unreachable", this.shift.fhir.base); // what is recorded is what stands here
       // Who heard no answer records again: the same note is there once.
       const note = documentOf(this.whose.id, this.shift, this.keeper.kept, this.chart?.encounter);
-      const meta = await this.querySelector("cs-note-categories").metaFor(this.text);
+      const meta = await chosenMeta(this, this.text);
       this.isShown = await record(this.shift.fhir, { ...note, ...(meta && { meta }) }, this.whose.purpose);
       this.identifier = note.identifier[0].value;
       await this.source.refresh();

@@ -22,7 +22,6 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/apps/permissions",
         "/smart/shift",
         "/staff/patients",
-        "/staff/note-categories",
         "/staff/people",
         "/staff/review/access",
         # The start page requests these for all users. Their handlers leave out what the roles do not allow.
@@ -69,6 +68,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "PUT /fhir/Group/{id}",
         "PUT /fhir/List/{id}",
         "/staff/filing/{patient}",
+        "/staff/note-categories",
         "/fhir/PlanDefinition/$apply",
         "/fhir/PlanDefinition/{id}/$apply",
         "/cds-services/care-plans/Patient/{id}/reminders",
