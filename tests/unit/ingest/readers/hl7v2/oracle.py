@@ -70,6 +70,8 @@ SPELLED_DIFFERENTLY = {
     *("00", "NIP001", "NEW RECORD", "NEW IMMUNIZATION RECORD"),
 }
 """The names of code systems, media types and units of time, and the code for a first-hand vaccination record."""
+PATIENT_REFERRAL = "3457005"
+"""The SNOMED CT code into which the message type REF is translated."""
 STRUCTURAL = {
     *(
         "resourceType",
@@ -138,6 +140,8 @@ def invented(raw: bytes, resources: list[dict]) -> list[str]:
                 is_known = (
                     is_known or path == "Appointment.end"
                 )  # It follows from the start and the duration.
+            elif (path, value) == ("ServiceRequest.category.coding.code", PATIENT_REFERRAL):
+                is_known = segments_of(raw)[0][9].startswith("REF")
             elif path.endswith(".value") and re.fullmatch(r"[\d.]+", value) and "dentifier" not in path:
                 is_known = float(value) in numbers or ".denominator" in path
             else:
