@@ -25,8 +25,9 @@ SLIPS: Final = SCHEMA.table(
     "slips",
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the slip's view
     patient_column(nullable=True),
-    sa.Column("holder", sa.LargeBinary, index=True),  # a keyed hash of the pharmacy that has claimed it
+    sa.Column("holder", sa.LargeBinary),  # a keyed hash of the pharmacy that has claimed it
     sa.Column("slip", sa.LargeBinary, nullable=False),
+    sa.Index("ix_prescription_slips_holder", "holder", "key"),
     unowned=Unowned(
         "The institution could not identify the patient's account.", until="the database is deleted"
     ),
@@ -103,5 +104,6 @@ def _add_deliveries_and_orders(operations: Operations, transaction: DatabaseTran
 
 
 @SCHEMA.migration
-def _index_orders_by_time(operations: Operations, transaction: DatabaseTransaction) -> None:
+def _index_orders_and_held_slips(operations: Operations, transaction: DatabaseTransaction) -> None:
     transaction.rebuild_indexes(ORDERS, "sent_ms")
+    transaction.rebuild_indexes(SLIPS, "holder")

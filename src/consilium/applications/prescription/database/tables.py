@@ -122,6 +122,13 @@ class SlipTables:
         query = SLIPS.select().where(SLIPS.c.holder == self._holder_hash(pharmacy))
         return [self._unpack(row).kept for row in self._transaction.execute(query).all()]
 
+    def held_page(self, pharmacy: str, after_key: bytes, limit: int) -> tuple[list[Kept], bytes | None]:
+        """Return a page of the slips that a pharmacy has claimed, and the next page's `after_key` if there is one."""
+        query = SLIPS.select().where(SLIPS.c.holder == self._holder_hash(pharmacy), SLIPS.c.key > after_key)
+        rows = self._transaction.execute(query.order_by(SLIPS.c.key).limit(limit + 1)).all()
+        next_key = rows[limit - 1].key if len(rows) > limit else None
+        return [self._unpack(row).kept for row in rows[:limit]], next_key
+
     def filled_for(self, patient: str) -> list[Kept]:
         """Return one patient's saved prescriptions for which a refill date has been stored. `patient` is the normalised
         name from `refills.patient_key`.

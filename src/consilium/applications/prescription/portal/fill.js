@@ -30,6 +30,8 @@ class Fill extends Page {
     this.isBusy = false;
     /** @type {{slip: string, seen: any, is_ready: boolean}[]} */
     this.held = [];
+    /** @type {string | null} */
+    this.nextHeld = null;
   }
 
   // In front of whatever has the focus: a scanner's Enter must not press the button that gives the medicine before.
@@ -44,7 +46,20 @@ class Fill extends Page {
   }
 
   async load() {
-    this.held = await this.#act("held", {});
+    ({ prescriptions: this.held, next: this.nextHeld } = await this.#act("held", {}));
+  }
+
+  async #loadMoreHeld() {
+    const earlier = this.held;
+    try {
+      const page = await this.#act("held", { after: this.nextHeld });
+      if (this.held !== earlier) return;  // A reload or a second click has changed the list meanwhile.
+      this.held = [...earlier, ...page.prescriptions].sort((first, second) => first.seen.patient.localeCompare(second.seen.patient));
+      this.nextHeld = page.next;
+    } catch (error) {
+      this.problem = error;
+    }
+    this.requestUpdate();
   }
 
   #act = (name, asked) => new Staffroom(this.shift.fhir).act("prescription", name, asked);
@@ -60,10 +75,12 @@ class Fill extends Page {
         <div class="buttons"><button ?disabled=${this.isBusy}>${t("fill.look")}</button></div>
       </form>
       <h2>${t("fill.held")}</h2>
+      ${this.nextHeld ? html`<p role="status">${t("fill.held.incomplete")}</p>
+        <div class="buttons"><button class="second" @click=${() => this.#loadMoreHeld()}>${t("fill.held.more")}</button></div>` : ""}
       ${this.held.length ? html`<ul class="rows">${this.held.map(({ slip, seen, is_ready: isReady }) => html`<li>
         <button class="link" @click=${() => this.#open("look", { slip })}>${seen.medicine}</button>
         <p>${[seen.patient, seen.born && bornText(seen.born), amount(Number(seen.left), seen.unit ?? ""),
-          t(isReady ? "fill.held.ready" : "fill.held.new")].filter(Boolean).join(" · ")}</p></li>`)}</ul>` : html`<p>${t("fill.held.none")}</p>`}
+          t(isReady ? "fill.held.ready" : "fill.held.new")].filter(Boolean).join(" · ")}</p></li>`)}</ul>` : this.nextHeld ? "" : html`<p>${t("fill.held.none")}</p>`}
       <div class="buttons"><button class="second" @click=${() => this.reload()}>${t("fill.refresh")}</button></div>
       <h2>${t("fill.order")}</h2>
       <label>${t("fill.order.file")}<input type="file" accept=".json,application/json" @change=${(event) => this.#ordered(event)}></label>

@@ -35,6 +35,7 @@ from consilium.applications.prescription.workflows.pharmacy_orders import Pharma
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
+    from consilium.applications.prescription.formats.slip_files import Kept
     from consilium.database import Database
 
 HELD_MAX: Final = 200
@@ -135,6 +136,22 @@ class Waiting(msgspec.Struct, frozen=True):
     is_ready: bool
 
 
+class HeldQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request for a page of the held prescriptions. `after` is the previous page's `next`."""
+
+    after: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{2}){0,64}\Z")] = ""
+
+
+class HeldPage(msgspec.Struct, frozen=True):
+    """A page of the held prescriptions. `next` is None on the last page.
+
+    Patients' names are encrypted, so they determine only the order within a page.
+    """
+
+    prescriptions: list[Waiting]
+    next: str | None
+
+
 async def look(desk: Desk, request: Look) -> Shown:
     """Show a prescription and what can be dispensed from it."""
     return await _portal_view(desk, await _dispensing_point(desk), slips.read(request.slip))
@@ -217,14 +234,43 @@ async def order(desk: Desk, request: Order) -> Shown:
 
 
 async def held(desk: Desk, request: Nothing) -> list[Waiting]:
-    """Accept the patients' new orders, and list the prescriptions that this pharmacy holds, sorted by patient name."""
-    dispensing_point, pharmacy_orders = await _dispensing_point(desk), _orders(desk)
+    """Accept the patients' new orders, and list all prescriptions that this pharmacy holds, sorted by patient name."""
+    dispensing_point = await _dispensing_point(desk)
+    await _update_orders(desk)
+    claimed_slips = await dispensing_point.slips.held_by(dispensing_point.session.identity)
+    return await _visible_prescriptions(desk, dispensing_point, claimed_slips)
+
+
+async def held_page(desk: Desk, request: HeldQuery) -> HeldPage:
+    """List one page of the prescriptions that this pharmacy holds. The first page also accepts the new orders."""
+    from consilium.applications.prescription.database.tables import SlipTables
+
+    dispensing_point = await _dispensing_point(desk)
+    if not request.after:
+        await _update_orders(desk)
+    pharmacy, after_key = dispensing_point.session.identity.hex(), bytes.fromhex(request.after)
+    claimed_slips, next_key = await _orders(desk).store.run(
+        lambda transaction: SlipTables(transaction).held_page(pharmacy, after_key, HELD_MAX)
+    )
+    return HeldPage(
+        await _visible_prescriptions(desk, dispensing_point, claimed_slips),
+        None if next_key is None else next_key.hex(),
+    )
+
+
+async def _update_orders(desk: Desk) -> None:
+    pharmacy_orders = _orders(desk)
     await pharmacy_orders.release_withdrawn()
     await pharmacy_orders.accept_new()
-    claimed_slips = await dispensing_point.slips.held_by(dispensing_point.session.identity)
+
+
+async def _visible_prescriptions(
+    desk: Desk, dispensing_point: DispensingPoint, claimed_slips: list[Kept]
+) -> list[Waiting]:
+    """Return the claimed slips that the user may see, sorted by patient name, and log the reads."""
     accounts = await dispensing_point.slips.accounts_of(claimed_slips)
     limited_patients = await desk.withheld_categories(set(filter(None, accounts)), None)
-    orders = await pharmacy_orders.find(*(stored_slip.slip() for stored_slip in claimed_slips))
+    orders = await _orders(desk).find(*(stored_slip.slip() for stored_slip in claimed_slips))
     held_prescriptions = []
     for stored_slip, account, patient_order in zip(claimed_slips, accounts, orders, strict=True):
         if stored_slip.seen is not None and (
@@ -242,7 +288,7 @@ async def held(desk: Desk, request: Nothing) -> list[Waiting]:
             desk.log_read([account] if account else [])
     return sorted(
         held_prescriptions, key=lambda prescription: (prescription.seen.patient, prescription.seen.medicine)
-    )[:HELD_MAX]
+    )
 
 
 ACTS: Final[Mapping[str, Act]] = {
@@ -253,7 +299,7 @@ ACTS: Final[Mapping[str, Act]] = {
     "ready": Act(Look, ready, "dispense"),
     "release": Act(Return, release, "dispense"),
     "order": Act(Order, order, "dispense"),
-    "held": Act(Nothing, held, "dispense"),
+    "held": Act(HeldQuery, held_page, "dispense"),
     **prescribing.ACTS,
 }
 

@@ -87,6 +87,8 @@ export default {
   "fill.where": "Scannen Sie ihn, oder tippen Sie die 28 Buchstaben und Ziffern.",
   "fill.look": "Anzeigen",
   "fill.held": "Bestellt und noch nicht abgeholt",
+  "fill.held.incomplete": "Es warten mehr Bestellungen, als diese Liste zeigt.",
+  "fill.held.more": "Weitere Bestellungen anzeigen",
   "fill.held.none": "Es warten keine Bestellungen.",
   "fill.held.new": "Vorzubereiten",
   "fill.held.ready": "Abholbereit",

@@ -87,6 +87,8 @@ export default {
   "fill.where": "Scan it, or type its 28 letters and digits.",
   "fill.look": "Show it",
   "fill.held": "Ordered, not yet collected",
+  "fill.held.incomplete": "More orders are waiting than this list shows.",
+  "fill.held.more": "Show more orders",
   "fill.held.none": "No orders are waiting.",
   "fill.held.new": "To prepare",
   "fill.held.ready": "Ready for collection",
