@@ -376,7 +376,8 @@ def _delete_rows(
         transaction.insert_new(ERASURES, {"mark": mark, "account": account})
         erased_patients.add(transaction, mark, patient, names)
         for schema in schemas:
-            for hook in () if schema in retained else schema.erasure_hooks:
+            conditional_hooks = () if schema in retained else schema.erasure_hooks
+            for hook in (*conditional_hooks, *schema.unconditional_erasure_hooks):
                 hook(transaction, patient)
     retained_tables = [table for table in _patient_tables(retained) if store_of(table)]
     tables = [table for table in _patient_tables(schemas) if table not in retained_tables]

@@ -80,6 +80,7 @@ class StoreSchema:
         self.metadata = sa.MetaData()
         self.migrations: list[Migration] = []
         self.erasure_hooks: list[ErasureHook] = []
+        self.unconditional_erasure_hooks: list[ErasureHook] = []
         self.restore_hooks: list[RestoreHook] = []
 
     @property
@@ -161,6 +162,14 @@ class StoreSchema:
         It must be idempotent. Use it to correct totals, and to delete rows that have no patient column.
         """
         self.erasure_hooks.append(hook)
+        return hook
+
+    def before_any_erasure(self, hook: ErasureHook) -> ErasureHook:
+        """Register a function like `before_erasure` does, but run it even if a retention rule keeps the store.
+
+        Use it to correct the totals of a table that is not `retainable`.
+        """
+        self.unconditional_erasure_hooks.append(hook)
         return hook
 
     def after_restore(self, hook: RestoreHook) -> RestoreHook:

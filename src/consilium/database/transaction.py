@@ -169,6 +169,10 @@ class DatabaseTransaction:
         for page in self.pages(table, table.c[PATIENT] == self.database.patient_ref(patient)):
             yield from page
 
+    def counter_value(self, counter: str) -> int:
+        """Return the value of a named counter without changing it, or 0 if it has never been used."""
+        return self.execute(_COUNTER, {"name": counter}).scalar() or 0
+
     def next_number(self, counter: str, count: int = 1) -> int:
         """Reserve `count` consecutive numbers of a named counter, and return the first. Counters start at 1."""
         addition = insert_or_add(type(self.database.backend), COUNTERS.c.value)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, Unowned, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("mailbox")  # The store "messages" belongs to HL7 v2.
 TEAMS: Final = SCHEMA.table(
@@ -85,3 +88,30 @@ NOTIFICATIONS: Final = SCHEMA.table(
     short_lived="A restore must not repeat a notification, and the portal shows the message in any case.",
 )
 """The notifications that the gateway has yet to send."""
+
+SUBSCRIBER_COUNTER: Final = "mailbox.subscribers"
+"""The name of the counter that holds the number of patients who have opted in to health tips."""
+
+
+def _recount_subscribers(transaction: DatabaseTransaction) -> None:
+    count = transaction.execute(sa.select(sa.func.count()).where(SUBSCRIPTIONS.c.is_on)).scalar_one()
+    transaction.next_number(SUBSCRIBER_COUNTER, count - transaction.counter_value(SUBSCRIBER_COUNTER))
+
+
+@SCHEMA.before_any_erasure
+def _unsubscribe(transaction: DatabaseTransaction, patient: bytes) -> None:
+    is_patient = SUBSCRIPTIONS.c.patient == transaction.database.patient_ref(patient)
+    if transaction.execute(sa.select(SUBSCRIPTIONS.c.is_on).where(is_patient)).scalar():
+        transaction.execute(SUBSCRIPTIONS.delete().where(is_patient))
+        transaction.next_number(SUBSCRIBER_COUNTER, -1)
+
+
+@SCHEMA.after_restore
+def _recount_after_restore(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
+    _recount_subscribers(transaction)
+    return []
+
+
+@SCHEMA.migration
+def _add_subscriber_counter(operations: Operations, transaction: DatabaseTransaction) -> None:
+    _recount_subscribers(transaction)

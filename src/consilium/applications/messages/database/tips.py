@@ -7,7 +7,7 @@ from typing import Any, Final
 import sqlalchemy as sa
 
 from consilium.applications.messages.database import notifications
-from consilium.applications.messages.database.schema import SUBSCRIPTIONS, TIPS
+from consilium.applications.messages.database.schema import SUBSCRIBER_COUNTER, SUBSCRIPTIONS, TIPS
 from consilium.applications.messages.errors import ALREADY_SENT, RATE_LIMITED
 from consilium.applications.messages.model import Subscription, Tip
 from consilium.contracts.api import DAY_MS
@@ -37,14 +37,14 @@ def subscribe(transaction: DatabaseTransaction, patient: bytes, choice: Subscrip
     transaction.upsert(
         SUBSCRIPTIONS, {**row, "patient": patient_ref, "account": transaction.encrypt(patient_ref, patient)}
     )
+    transaction.next_number(SUBSCRIBER_COUNTER, 1 if choice.is_on else -1)
     notifications.cancel_tip(transaction, patient)
     return Subscription(choice.is_on, stored_choice.version + 1)
 
 
 def subscriber_count(transaction: DatabaseTransaction) -> int:
     """Return the number of patients who have opted in."""
-    count: int = transaction.execute(sa.select(sa.func.count()).where(SUBSCRIPTIONS.c.is_on)).scalar_one()
-    return count
+    return transaction.counter_value(SUBSCRIBER_COUNTER)
 
 
 def newest(transaction: DatabaseTransaction, after_number: int = 0) -> list[Tip]:
