@@ -17,6 +17,7 @@ from consilium.applications.devices.database.assignments import (
     is_holder,
     person_of,
     register_patient,
+    reset_silence_checks,
 )
 from consilium.applications.devices.database.days import Day, Days, mark_for_the_night
 from consilium.applications.devices.database.log import append
@@ -41,6 +42,7 @@ Older databases also contain smaller numbers.
 """
 ALERTS_PER_PAGE: Final = 200
 PATIENTS_PER_PAGE: Final = 200
+NEVER_MS: Final = 2**62
 NEIGHBOURS_PER_QUERY: Final = 20
 NEIGHBOURS_MAX: Final = 400
 """The maximum number of neighbouring readings searched when evaluating a rule."""
@@ -105,6 +107,7 @@ def keep_plan(transaction: DatabaseTransaction, plan: Plan) -> None:
     transaction.upsert(
         tables.PLANS, {"plan": _plan_hash(transaction, plan.name), "details": transaction.pack(None, plan)}
     )
+    reset_silence_checks(transaction, tables.WATCHES.c.plan == _plan_hash(transaction, plan.name))
 
 
 def drop_plan(transaction: DatabaseTransaction, name: str) -> None:
@@ -260,34 +263,33 @@ def check_threshold(
         )
 
 
-def find_silent(
-    transaction: DatabaseTransaction, now_ms: int, after: bytes
-) -> tuple[list[PatientRef], bytes | None]:
-    """Search one page of monitored patients for those who need a missing-data alert, without changing anything.
+def find_silent(transaction: DatabaseTransaction, now_ms: int) -> tuple[list[PatientRef], list[PatientRef]]:
+    """Return one page of the patients whose check is due, and those of them who need a missing-data alert.
 
-    Returns those patients and the value of `after` for the next page, or None after the last page. Pass `b""` for the
-    first page.
+    This changes nothing. To get the next page, first pass this one to `schedule_silence_checks`.
     """
-    rules, columns = _rules_by_hash(transaction), tables.WATCHES.c
-    relevant_plans = [
-        plan_hash
-        for plan_hash, plan_rules in rules.items()
-        if any(isinstance(rule, MissingDataRule) for _, rule in plan_rules)
-    ]
-    if not relevant_plans:
-        return [], None
-    query = (
-        sa.select(columns.patient)
-        .distinct()
-        .where(columns.patient > after, columns.plan.in_(relevant_plans))
-        .order_by(columns.patient)
-    )
-    patient_refs = transaction.execute(query.limit(PATIENTS_PER_PAGE)).scalars().all()
+    columns = tables.WATCHES.c
+    query = sa.select(columns.patient).where(columns.check_ms <= now_ms).order_by(columns.check_ms)
+    patient_refs = list(dict.fromkeys(transaction.execute(query.limit(PATIENTS_PER_PAGE)).scalars()))
+    if not patient_refs:
+        return [], []
     transaction.load_keys(patient_refs)
     silent_patients = [patient_ref for patient_ref, *_ in _silences(transaction, patient_refs, now_ms)]
-    return list(dict.fromkeys(silent_patients)), patient_refs[-1] if len(
-        patient_refs
-    ) == PATIENTS_PER_PAGE else None
+    return patient_refs, list(dict.fromkeys(silent_patients))
+
+
+def schedule_silence_checks(
+    transaction: DatabaseTransaction, patient_refs: Collection[PatientRef], now_ms: int
+) -> None:
+    """Store the earliest time after `now_ms` at which each of the patients could need a missing-data alert."""
+    check_times_ms = dict.fromkeys(patient_refs, NEVER_MS)
+    for patient_ref, _, rule, start_ms in _silence_starts(transaction, patient_refs, now_ms):
+        due_ms = now_ms if start_ms is None else start_ms + rule.after_ms
+        check_times_ms[patient_ref] = min(check_times_ms[patient_ref], max(due_ms, now_ms + 1))
+    for patient_ref, check_ms in check_times_ms.items():
+        transaction.execute(
+            tables.WATCHES.update().where(tables.WATCHES.c.patient == patient_ref).values(check_ms=check_ms)
+        )
 
 
 def check_missing_data(
@@ -311,33 +313,44 @@ def check_missing_data(
 def _silences(
     transaction: DatabaseTransaction, patient_refs: Collection[PatientRef], now_ms: int
 ) -> Iterator[tuple[PatientRef, str, MissingDataRule, int]]:
-    """Yield the patient, plan, rule and start time of each period without readings that a rule considers too long.
+    """Yield the patient, plan, rule and start time of each period without readings that a rule considers too long."""
+    for patient_ref, plan_name, rule, start_ms in _silence_starts(transaction, patient_refs, now_ms):
+        if start_ms is not None and now_ms - start_ms >= rule.after_ms:
+            yield patient_ref, plan_name, rule, start_ms
+
+
+def _silence_starts(
+    transaction: DatabaseTransaction, patient_refs: Collection[PatientRef], now_ms: int
+) -> Iterator[tuple[PatientRef, str, MissingDataRule, int | None]]:
+    """Yield each missing-data rule of the patients, with the start of the silence, or None if its alert is open.
 
     Silence is measured from the latest of the last reading, the previous alert, the start of monitoring and the
-    device assignment.
+    device assignment. For a patient without a device, it starts at `now_ms`.
     """
     periods, columns, rules = tables.ASSIGNMENTS.c, tables.HOLDERS.c, _rules_by_hash(transaction)
     is_current = sa.and_(
         periods.since_ms <= now_ms, sa.or_(periods.until_ms.is_(None), periods.until_ms > now_ms)
     )
-    erased_query = sa.select(tables.PATIENTS.c.patient).where(tables.PATIENTS.c.is_erased)
+    erased_query = sa.select(tables.PATIENTS.c.patient).where(
+        tables.PATIENTS.c.patient == columns.patient, tables.PATIENTS.c.is_erased
+    )
     query = sa.select(columns.patient, sa.func.min(columns.since_ms).label("since_ms")).where(
-        columns.patient.in_(patient_refs), columns.patient.not_in(erased_query), is_holder(), is_current
+        columns.patient.in_(patient_refs), ~erased_query.exists(), is_holder(), is_current
     )
     assigned_ms = {row.patient: row.since_ms for row in transaction.execute(query.group_by(columns.patient))}
-    watches = tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(assigned_ms)))
+    watches = tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(patient_refs))
     for row in transaction.execute(watches).all():
         patient_ref = row.patient
         for plan_name, rule in rules.get(row.plan, ()):
-            last_ms = max(row.since_ms, assigned_ms[patient_ref])
-            if not isinstance(rule, MissingDataRule) or now_ms - last_ms < rule.after_ms:
+            if not isinstance(rule, MissingDataRule):
                 continue
-            last_ms = max(last_ms, next(_reading_times(transaction, patient_ref, rule), 0))
-            if now_ms - last_ms < rule.after_ms:
+            start_ms = max(row.since_ms, assigned_ms.get(patient_ref, now_ms))
+            if patient_ref not in assigned_ms:
+                yield patient_ref, plan_name, rule, start_ms
                 continue
+            start_ms = max(start_ms, next(_reading_times(transaction, patient_ref, rule), 0))
             alerted_ms = _alerted_until(transaction, patient_ref, plan_name, rule.text)
-            if alerted_ms is not None and now_ms - alerted_ms >= rule.after_ms:
-                yield patient_ref, plan_name, rule, max(last_ms, alerted_ms)
+            yield patient_ref, plan_name, rule, None if alerted_ms is None else max(start_ms, alerted_ms)
 
 
 def _reading_times(

@@ -246,7 +246,13 @@ def store_binding(transaction: DatabaseTransaction, device_id: int, binding: Bin
     patient_ref = register_patient(transaction, binding.person)
     details = transaction.pack(patient_ref, Holder(binding.person, binding.sensitivity))
     transaction.upsert(tables.HOLDERS, {**key, "patient": patient_ref, "details": details})
+    reset_silence_checks(transaction, tables.WATCHES.c.patient == patient_ref)
     return patient_ref
+
+
+def reset_silence_checks(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> None:
+    """Include the monitored patients who match a condition in the next search for silent devices."""
+    transaction.execute(tables.WATCHES.update().where(condition).values(check_ms=0))
 
 
 def _write(transaction: DatabaseTransaction, device_id: int, binding: Binding, now_ms: int) -> None:
@@ -273,6 +279,7 @@ def _unassign_readings(
         }
         transaction.execute(readings.update().where(is_row(row)), values)
         changed_days[Day(row.patient, days.number(row.moment_ms), details.sensitivity or GENERAL)] = now_ms
+    reset_silence_checks(transaction, tables.WATCHES.c.patient.in_({row.patient for row in rows}))
     for run_id in {row.run for row in rows}:
         accepted_query = sa.select(columns.number, columns.moment_ms).where(
             columns.device == device_id, columns.run == run_id, columns.nth == 0

@@ -7,11 +7,14 @@ lookup columns only as keyed hashes. Times and sequence numbers are not encrypte
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import sqlalchemy as sa
 
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("devices", legacy="consilium.applications.devices.database.legacy")
 
@@ -194,7 +197,11 @@ WATCHES: Final = SCHEMA.table(
     patient_column(primary_key=True),
     _bytes("plan", primary_key=True, index=True),
     _number("since_ms"),
+    _number("check_ms", server_default="0", index=True),
 )
+"""The monitored patients. No missing-data rule can fire for a patient before `check_ms`. A change that could make one
+fire earlier must reset it to 0.
+"""
 ALERTS: Final = SCHEMA.table(
     "alerts",
     _number("number", primary_key=True),
@@ -238,3 +245,9 @@ def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
         "Then let the devices send their later readings again.",
         "If a device gateway has run since the backup, enrol a new one to replace it.",
     ]
+
+
+@SCHEMA.migration
+def _schedule_silence_checks(operations: Operations, transaction: DatabaseTransaction) -> None:
+    operations.add_column(WATCHES.name, _number("check_ms", server_default="0"))
+    transaction.rebuild_indexes(WATCHES, "check_ms")

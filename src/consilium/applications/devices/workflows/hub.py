@@ -221,14 +221,13 @@ class Gateway:
         )
 
     async def _check_missing_data(self, now_ms: int) -> None:
-        """Create alerts for devices that have stopped sending. Only the creation takes the write lock, not the
-        search.
-        """
-        cursor: bytes | None = b""
-        while cursor is not None:
-            silent_patients, cursor = await self._database.ask(
-                partial(alerts.find_silent, now_ms=now_ms, after=cursor)
+        """Create alerts for devices that have stopped sending. Only the patients whose check is due are read."""
+        while True:
+            due_patients, silent_patients = await self._database.ask(
+                partial(alerts.find_silent, now_ms=now_ms)
             )
+            if not due_patients:
+                return
             if silent_patients:
                 await self._check_erasures(
                     await self._database.ask(partial(identities_of, patient_refs=silent_patients))
@@ -236,6 +235,9 @@ class Gateway:
                 await self._database.change(
                     partial(alerts.check_missing_data, patient_refs=silent_patients, now_ms=now_ms)
                 )
+            await self._database.change(
+                partial(alerts.schedule_silence_checks, patient_refs=due_patients, now_ms=now_ms)
+            )
 
     async def _submit_alert(self, alert: alerts.StoredAlert, plan_id: bytes) -> bool:
         """Submit one alert and return whether it is now on the ledger."""
