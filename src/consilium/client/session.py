@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from nacl.utils import random
 
-from consilium.client.rpc import Committed, RpcClient
+from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, RpcClient
 from consilium.client.wallet import HeldWallet, Wallet
 from consilium.client.wallet.key_choice import (
     ENDED_KEY_CODES,
@@ -93,6 +93,14 @@ def new_id() -> bytes:
     return random(ID_BYTES)
 
 
+class _Backlog:
+    """The position up to which a session has read a kind of request, and the ids of those that may still be open."""
+
+    def __init__(self) -> None:
+        self.position: Cursor = BEFORE_ALL
+        self.ids: dict[bytes, None] = {}
+
+
 class Session:
     """A wallet's connection to the network, for reading state and submitting transactions.
 
@@ -128,6 +136,7 @@ class Session:
         self._sender = sender or wallet.identity
         self._certified = certified
         self._last_write_ms = 0
+        self.erasure_backlog = _Backlog()
 
     @property
     def identity(self) -> bytes:

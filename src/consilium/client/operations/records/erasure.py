@@ -161,11 +161,12 @@ async def pending(session: Session) -> dict[bytes, erasure_types.Erasure]:
         Each erasure's state, by its id.
     """
     actor, now_ms = session.identity, await session.tip_ms()
-    erasure_ids = []
-    async for event_entry in events_of(session.rpc, (erasure_types.REQUESTED.name,), None):
+    backlog = session.erasure_backlog
+    async for event_entry in events_of(session.rpc, (erasure_types.REQUESTED.name,), None, backlog.position):
         requested = codec.decode_trusted(event_entry.event.data, erasure_types.ErasureAsked)
         if requested.outcome == "pending":
-            erasure_ids.append(requested.erasure)
+            backlog.ids[requested.erasure] = None
+        backlog.position = event_entry.cursor
 
     def concerns_actor(stored_erasure: erasure_types.Erasure, state: StateReader) -> bool:
         capacity = representation.capacity_of(state, actor, stored_erasure.patient, now_ms)
@@ -176,11 +177,13 @@ async def pending(session: Session) -> dict[bytes, erasure_types.Erasure]:
         )
 
     pending_erasures = {}
-    for erasure_id in erasure_ids:
+    for erasure_id in list(backlog.ids):
         stored_erasure = await session.state(erasure_types.ERASURES, erasure_id)
-        if stored_erasure is None or stored_erasure.outcome != "pending":
+        if stored_erasure is None:  # The certified state may not include the newest request yet.
             continue
-        if await CertifiedState(session.rpc).judge(partial(concerns_actor, stored_erasure)):
+        if stored_erasure.outcome != "pending":
+            backlog.ids.pop(erasure_id, None)
+        elif await CertifiedState(session.rpc).judge(partial(concerns_actor, stored_erasure)):
             pending_erasures[erasure_id] = stored_erasure
     return pending_erasures
 
