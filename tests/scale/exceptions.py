@@ -21,6 +21,7 @@ READS_EVERYTHING: Final = {
     "task Supervisor.supervise (vault verification)": "It verifies every stored envelope against its anchor.",
     "GET /apps/vaccination/.well-known/crl/{kid}.json": "The response is the list of all revoked cards.",
     "GET /apps/devices/alerts": "The response is the list of all open alerts. It reads no closed one.",
+    "POST /apps/prescription/worklist as pharmacist": "It returns all that the pharmacy holds, and reads no other.",
 }
 """The justified exceptions."""
 
@@ -32,6 +33,7 @@ BELOW_THEIR_LIMIT: Final = {
         "It stops at MEMBERS_MAX. In some runs it takes 78 more steps, and the cause is not known."
     ),
     "GET /apps/claims/desk/payments": "It stops at ROWS_MAX, but the newest payments are other ones.",
+    "GET /apps/messages/tips": "Each batch of patients brings a health tip. It stops at TIPS_SHOWN_MAX.",
     "GET /apps/vaccination/doses": "It stops at ROWS_PER_STATE_MAX, which the rarer states do not reach.",
     "GET /cds-services/care-plans/worklist": "It reads one page of patients, which the test's plans do not fill.",
     "SDK own_records.readings_of": "A proof needs its commitment, which has at most LINES_PER_BATCH_MAX entries.",
@@ -43,16 +45,13 @@ KNOWN_FAULTS: Final = {
     "GET /apps/audit/accesses": "It counts all accesses of the period for the total.",
     "GET /apps/claims/desk/payments?side=payer as claims-reviewer": "It reads every open claim for the amounts due.",
     "GET /apps/devices/devices": "It reads every device's assignments before it applies its limit.",
-    "GET /apps/messages/tips": "It counts the subscribers one by one.",
     "GET /apps/trials/participants": "It reads every participant's log before it applies its limit.",
     "GET /apps/trials/recruitment": "It reads every trial, invitation and answer.",
-    "POST /apps/prescription/worklist as pharmacist": "It reads every open order of the pharmacy.",
-    "POST /staff/desk/prescription/held as pharmacist": "It reads every held prescription before it applies its limit.",
-    "job devices.gateway": "It reads the latest readings of every monitored patient once a minute.",
+    "job devices.gateway": "It checks all patients who are due in one round, and a day makes all of them due.",
 }
 """The operations that grow and should not. Nothing justifies them: fix one, and delete its line.
 
-Two more faults do not show in the test's data. `erasure.pending` reads the event of every erasure request, and the page
+Two more faults do not show in the test's data. A session's first `erasure.pending` reads every request, and the page
 of one trial participant loads that trial's whole log.
 """
 

@@ -13,9 +13,8 @@ from consilium.applications.prescription.database import deliveries, schema as p
 from consilium.applications.rewards.database import goals, schema as rewards
 from consilium.database import care_plans, filings, versions
 from consilium.database.schema import STORES
+from tests.scale.query_steps import add_rows, count_steps, on_sqlite
 from tests.support.databases import database as database, database_url as database_url
-
-on_sqlite = pytest.mark.parametrize("database_url", [""], ids=["sqlite"])
 
 NOW_MS = 1_800_000_000_000
 QUERIES = {
@@ -58,25 +57,6 @@ EARLIER_INDEXES = (
     (care_plans.SCHEMA, 1, care_plans.PATIENTS, "has_plan", {}),
 )
 """A released store's version, the table and column whose indexes have changed since, and their earlier form."""
-
-
-def add_rows(transaction, table, numbers, values):
-    """Insert rows that cannot be decrypted, so that a query fails if it returns one."""
-    for number in numbers:
-        fillers = {bytes: number.to_bytes(16), int: number, str: "", bool: False}
-        transaction.execute(
-            table.insert(), {column.name: fillers[column.type.python_type] for column in table.c} | values
-        )
-
-
-def count_steps(transaction, query):
-    """Return the number of instructions that SQLite executes for a query."""
-    steps, connection = [], transaction.connection.connection.driver_connection
-    query(transaction)  # The first run also reads the schema and the keys.
-    connection.set_progress_handler(partial(steps.append, None), 1)
-    query(transaction)
-    connection.set_progress_handler(None, 1)
-    return len(steps)
 
 
 @on_sqlite
