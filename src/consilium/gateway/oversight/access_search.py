@@ -10,7 +10,15 @@ import sqlalchemy as sa
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.oversight import access_tables
-from consilium.gateway.oversight.access_tables import ACCESSES, DAYS, PREFIX_BYTES, PREFIX_DIGITS, SLOT_MS
+from consilium.gateway.oversight.access_tables import (
+    ACCESSES,
+    ALL_READERS,
+    DAYS,
+    PREFIX_BYTES,
+    PREFIX_DIGITS,
+    SLOT_MS,
+    TOTALS,
+)
 from consilium.gateway.oversight.accesses import Access, Part
 from consilium.gateway.oversight.flags import KINDS_BY_RULE, Flag, Rule, Thresholds
 
@@ -57,7 +65,7 @@ def search(
     """Return at most `rows_max` accesses of a period, and as many of the flags to which the matches contribute."""
     with database.read() as transaction:
         access_filters: list[sa.ColumnElement[bool]] = []
-        day_filters = []
+        day_filters, readers = [], [ALL_READERS]
         if person is not None:
             readers = _reader_keys(transaction, person, period)
             access_filters.append(ACCESSES.c.reader.in_(readers))
@@ -65,12 +73,18 @@ def search(
         if patient is not None:
             access_filters.append(ACCESSES.c.patient == database.patient_ref(patient))
         rows: list[sa.Row[Any]] = []
-        total = 0
-        for is_in_period in _period_conditions(period):
-            query = ACCESSES.select().where(is_in_period, *access_filters)
+        own_accesses, late_reports = (
+            ACCESSES.select().where(is_in_period, *access_filters)
+            for is_in_period in _period_conditions(period)
+        )
+        for query in (own_accesses, late_reports):
             newest_first = query.order_by(ACCESSES.c.slot.desc(), ACCESSES.c.position.desc())
             rows += transaction.execute(newest_first.limit(rows_max - len(rows))).all()
-            total += _count(transaction, query)
+        total = _count(transaction, late_reports) + (
+            _stored_total(transaction, readers, period)
+            if patient is None
+            else _count(transaction, own_accesses)
+        )
         flags, flags_total = [], 0
         for rule, count in _COUNTS.items():
             query = DAYS.select().where(
@@ -119,6 +133,14 @@ def erased_among(database: Database, patients: Collection[bytes]) -> set[bytes]:
 def _count(transaction: DatabaseTransaction, query: sa.Select[Any]) -> int:
     counting = query.with_only_columns(sa.func.count(), maintain_column_froms=True)
     return int(transaction.execute(counting).scalar_one())
+
+
+def _stored_total(transaction: DatabaseTransaction, readers: Collection[bytes], period: range) -> int:
+    """Return the number of these readers' accesses in a period, without reading the accesses."""
+    query = sa.select(sa.func.sum(TOTALS.c.accesses)).where(
+        TOTALS.c.reader.in_(readers), _is_within(TOTALS.c.slot, period)
+    )
+    return int(transaction.execute(query).scalar() or 0)
 
 
 def _is_within(slot: sa.ColumnElement[int], period: range) -> sa.ColumnElement[bool]:

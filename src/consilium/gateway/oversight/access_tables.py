@@ -6,6 +6,7 @@ reader's row of DAYS. The functions here block, and raise Refused `database.*`.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any, Final
@@ -15,6 +16,7 @@ import sqlalchemy as sa
 
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned, patient_column
+from consilium.database.transaction import insert_or_add
 from consilium.gateway.oversight import accesses
 from consilium.gateway.oversight.accesses import Access, Part, Release
 from consilium.gateway.oversight.flag_reviews import KEPT_DAYS
@@ -26,6 +28,7 @@ PREFIX_DIGITS: Final = 8
 """The digits of a reader's id by which a search can find the reader."""
 PREFIX_BYTES: Final = 8
 VALUES_PER_QUERY: Final = 500
+ALL_READERS: Final = b""
 
 _REBUILT: Final = "The gateway reads the ledger and the node's log again, from the restored position."
 
@@ -72,6 +75,14 @@ DAYS: Final = SCHEMA.table(
     cache=_REBUILT,
     unowned=Unowned("A row counts a staff member's reads on one day.", days=KEPT_DAYS, column="day_ms"),
 )
+TOTALS: Final = SCHEMA.table(
+    "totals",
+    sa.Column("reader", sa.LargeBinary, primary_key=True),  # as in ACCESSES, or ALL_READERS
+    sa.Column("slot", sa.BigInteger, primary_key=True),
+    sa.Column("accesses", sa.Integer, nullable=False),
+    cache=_REBUILT,
+    unowned=Unowned("A row counts the accesses of a quarter of an hour.", until="those accesses are erased"),
+)
 CURSORS: Final = SCHEMA.table(
     "cursors",
     sa.Column("source", sa.Text, primary_key=True),
@@ -87,6 +98,9 @@ _DAY_COUNTS: Final = sa.select(
 ).where(
     ACCESSES.c.reader == sa.bindparam("of"),
     ACCESSES.c.slot.between(sa.bindparam("first_slot"), sa.bindparam("last_slot")),
+)
+_DELETE_EMPTY_TOTAL: Final = TOTALS.delete().where(
+    TOTALS.c.reader == sa.bindparam("of"), TOTALS.c.slot == sa.bindparam("at"), TOTALS.c.accesses == 0
 )
 
 
@@ -228,10 +242,36 @@ def _update_accesses(
         if access.institution  # Patients, relatives and guests have no employer.
     }
     earlier_counts = {reader_day: _count_day(transaction, *reader_day) for reader_day in institutions}
+    _update_totals(transaction, rows, rows_with(transaction, ACCESSES.c.position, positions))
     if empty_positions := set(positions) - {row["position"] for row in rows}:
         transaction.execute(ACCESSES.delete().where(ACCESSES.c.position.in_(empty_positions)))
     transaction.upsert(ACCESSES, rows)
     _update_days(transaction, institutions, earlier_counts)
+
+
+@SCHEMA.before_erasure
+def _subtract_from_totals(transaction: DatabaseTransaction, patient: bytes) -> None:
+    _update_totals(transaction, (), transaction.rows_of(ACCESSES, patient))
+
+
+def _update_totals(
+    transaction: DatabaseTransaction,
+    added_rows: Iterable[Mapping[str, Any]],
+    removed_rows: Iterable[sa.Row[Any]],
+) -> None:
+    """Adjust TOTALS to a change of ACCESSES, and delete the totals that become zero."""
+    changes = Counter((reader, row["slot"]) for row in added_rows for reader in (row["reader"], ALL_READERS))
+    changes.subtract((reader, row.slot) for row in removed_rows for reader in (row.reader, ALL_READERS))
+    rows = [
+        {"reader": reader, "slot": slot, "accesses": change}
+        for (reader, slot), change in changes.items()
+        if change
+    ]
+    if rows:
+        transaction.execute(insert_or_add(type(transaction.database.backend), TOTALS.c.accesses), rows)
+    for (reader, slot), change in changes.items():
+        if change < 0:
+            transaction.execute(_DELETE_EMPTY_TOTAL, {"of": reader, "at": slot})
 
 
 def _count_day(transaction: DatabaseTransaction, reader: str, day_ms: int) -> dict[str, int]:

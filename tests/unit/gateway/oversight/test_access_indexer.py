@@ -229,6 +229,26 @@ async def test_an_erasure_deletes_a_patients_rows_and_later_events_do_not_bring_
     assert [row.patient for row in search(database).accesses] == [BEN.hex()]
 
 
+async def test_the_stored_totals_follow_new_accesses_recoveries_and_erasures(node, indexer, database):
+    def totals():
+        people = (None, Person([LEE.hex()]), Person([BEN.hex()]))
+        return [access_search.search(database, WEEK, Thresholds(), 0, person).total for person in people]
+
+    node.decide(ADA)
+    await indexer.run()
+    node.decide(BEN)
+    await indexer.run()
+    assert totals() == [2, 2, 0]
+    node.recover(1)
+    await indexer.run()
+    assert totals() == [1, 1, 0]
+    for _ in range(2):
+        database.erase(ADA, [access_tables.SCHEMA])
+        assert totals() == [0, 0, 0]
+    with database.read() as transaction:
+        assert not transaction.execute(access_tables.TOTALS.select()).all()
+
+
 async def test_a_later_access_on_the_same_day_keeps_the_counts_of_an_erased_patient(node, indexer, database):
     node.decide(ADA)
     await indexer.run()
