@@ -9,13 +9,16 @@ claim under the key of that claim's patient.
 from __future__ import annotations
 
 from importlib import import_module
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
 from consilium.applications.claims.contract import KEPT_MS
 from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("claims", legacy="consilium.applications.claims.database.legacy")
 
@@ -34,6 +37,11 @@ def _number(name: str) -> sa.Column[int]:
 
 def _flag(name: str) -> sa.Column[bool]:
     return sa.Column(name, sa.Boolean, nullable=False)
+
+
+def _may_be_due() -> sa.Column[bool]:
+    """Return the column that is false if a claim needed no payment or recoupment at the last synchronisation."""
+    return sa.Column("may_be_due", sa.Boolean, nullable=False, server_default=sa.false())
 
 
 SETTINGS: Final = SCHEMA.table(
@@ -69,6 +77,8 @@ CLAIMS: Final = SCHEMA.table(
     _bytes("id"),
     _bytes("claim"),
     sa.Column("reply", sa.LargeBinary),
+    _may_be_due(),
+    sa.Index("ix_claims_claims_due", "may_be_due", "payer"),
     sa.Index("ix_claims_claims_coverage", "coverage", "provider", "number"),
     # If `provider` came first, SQLite would prefer its index to a search by name, and read all of a provider's claims.
     sa.Index("ix_claims_claims_payer", "is_open", "payer", "sequence"),
@@ -243,7 +253,16 @@ def _index_claims_and_payments_in_order(operations: object, transaction: Databas
 
 
 @SCHEMA.migration
-def _index_payments_by_party(operations: object, transaction: DatabaseTransaction) -> None:
+def _index_payments_by_party_and_due_claims(operations: Operations, transaction: DatabaseTransaction) -> None:
+    connection = transaction.connection
+    columns = sa.inspect(connection).get_columns(CLAIMS.name, connection.schema_for_object(CLAIMS))
+    if all(column["name"] != "may_be_due" for column in columns):
+        operations.add_column(CLAIMS.name, _may_be_due())
+    # Only the ledger knows which of the open claims with a response are due.
+    connection.execute(
+        CLAIMS.update().where(CLAIMS.c.is_open, CLAIMS.c.reply.is_not(None)).values(may_be_due=True)
+    )
+    transaction.rebuild_indexes(CLAIMS, "may_be_due")
     PAYMENT_PARTIES.create(transaction.connection, checkfirst=True)
     import_module(f"{__package__}.tables").ClaimsTables(transaction).index_payment_parties()
 

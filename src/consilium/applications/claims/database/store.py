@@ -59,6 +59,11 @@ QUEUED_MAX: Final = 1000
 _T = TypeVar("_T")
 
 
+def is_payable(state: Claim) -> bool:
+    """Return whether a claim is approved, and waits only for its payment."""
+    return state.state == "granted" and state.use == "claim" and state.appealed is None
+
+
 class RelatedRecords(NamedTuple):
     """The stored data that relates to a claim before it is submitted.
 
@@ -250,6 +255,10 @@ class ClaimsDatabase:
         """Return the ids of the institution's claims as payer or provider (`side`) that may still need action."""
         return await self._read(lambda tables: tables.ids(side, institution, only_open=True, limit=limit))
 
+    async def due_ids(self, payer: bytes) -> list[bytes]:
+        """Return the ids of a payer's claims that may have been due at the last synchronisation, oldest first."""
+        return await self._read(lambda tables: tables.due_ids(payer))
+
     async def claims_by_prefix(self, id_prefix: str) -> list[KnownClaim]:
         """Return the claims whose ids start with these four or more hexadecimal digits."""
         return await self._read(lambda tables: tables.claims_by_prefix(id_prefix))
@@ -280,7 +289,13 @@ class ClaimsDatabase:
                     tables.keep_stage(claim_id, "over", is_pending=False, reply_digest=None)
                 else:
                     is_pending = state.appealed is not None or bool(state.owed)
-                    tables.keep_stage(claim_id, state.state, is_pending=is_pending, reply_digest=state.reply)
+                    tables.keep_stage(
+                        claim_id,
+                        state.state,
+                        is_pending=is_pending,
+                        reply_digest=state.reply,
+                        may_be_due=state.owed or is_payable(state),
+                    )
             for payment_id, claim_ids in payments.items():
                 for line_index, claim_id in enumerate(claim_ids):
                     tables.keep_part(payment_id, line_index, claim_id, 0)

@@ -357,6 +357,7 @@ class ClaimsTables:
                 "number": known_claim.number,
                 "is_committed": is_committed,
                 "is_open": stage is None or stage.is_open,
+                "may_be_due": stage is None or stage.is_open,
                 "id": self._transaction.encrypt(patient, known_claim.id),
                 "claim": self._transaction.pack(patient, (*known_claim[:5], codec.encode(known_claim.text))),
                 "reply": encrypted_reply,
@@ -440,10 +441,24 @@ class ClaimsTables:
         rows.sort(key=lambda row: row.sequence, reverse=newest_first)
         return [self._transaction.decrypt(row.id) for row in rows[:limit]]
 
+    def due_ids(self, payer: bytes) -> list[bytes]:
+        """Return the ids of a payer's claims that may have been due at the last synchronisation, oldest first."""
+        query = sa.select(CLAIMS.c.sequence, CLAIMS.c.id).where(
+            CLAIMS.c.may_be_due, CLAIMS.c.payer == self._key(payer), CLAIMS.c.is_committed
+        )
+        rows = sorted(self._all(query), key=lambda row: row.sequence)
+        return [self._transaction.decrypt(row.id) for row in rows]
+
     # --- ledger synchronisation ---------------------------------------------------------------------------------------
 
     def keep_stage(
-        self, claim_id: bytes, state: str, *, is_pending: bool, reply_digest: bytes | None
+        self,
+        claim_id: bytes,
+        state: str,
+        *,
+        is_pending: bool,
+        reply_digest: bytes | None,
+        may_be_due: bool = True,
     ) -> None:
         """Store a claim's ledger state. `is_pending` says whether an appeal or a debt is outstanding."""
         key, patient, is_open = (
@@ -457,7 +472,9 @@ class ClaimsTables:
         self._transaction.upsert(
             STAGES, {"key": key, "patient": patient, "is_open": is_open, "reply": encrypted_digest}
         )
-        self._transaction.execute(_UPDATE_CLAIM, {"object_key": key, "is_open": is_open})
+        self._transaction.execute(
+            _UPDATE_CLAIM, {"object_key": key, "is_open": is_open, "may_be_due": is_open and may_be_due}
+        )
 
     def reply_seen(self, claim_id: bytes) -> bytes | None:
         """Return the digest of the last response that was seen for a claim."""

@@ -174,6 +174,29 @@ async def test_the_payment_for_a_voided_claim_is_recouped(there: Town) -> None:
     assert (await there.news(OTHER)).came == []
 
 
+async def test_a_synchronised_payer_reads_only_the_claims_that_are_due(there: Town) -> None:
+    payer_service = there.payer()
+
+    async def amounts_due() -> list[int]:
+        await there.news(PLAN)
+        amounts = await payer_service.due(is_synchronised=True)
+        assert amounts == await payer_service.due()
+        due_ids = await there.books[PLAN].due_ids(payer_service.session.identity)
+        assert due_ids == [amount_due.claim.id for amount_due in amounts]
+        return [amount_due.amount for amount_due in amounts]
+
+    await sent(there)
+    (claim,) = (await there.news(PLAN)).came
+    assert await amounts_due() == []
+    await payer_service.answer(await payer_service.decide(claim), claim)
+    assert await amounts_due() == [100_00]
+    await payer_service.pay_due(await payer_service.due())
+    assert await amounts_due() == []
+    (answered_claim,) = (await there.news(CLINIC)).answered
+    await there.clinic.void(answered_claim)
+    assert await amounts_due() == [-100_00]
+
+
 async def test_a_voided_claim_that_paid_nothing_is_also_recouped(there: Town) -> None:
     """All of it was the patient's; then the clinic voids it, and is paid for another."""
     await sent(there)

@@ -41,6 +41,7 @@ from consilium.applications.claims.database.store import (
     KnownClaim,
     KnownCover,
     KnownPayment,
+    is_payable,
 )
 from consilium.applications.claims.errors import (
     FORGED_MARK,
@@ -373,9 +374,15 @@ class PayerService:
             answered_claims[0] if len(answered_claims) == 1 else await self.find_claim(payment_line.claim, ())
         )
 
-    async def due(self) -> list[AmountDue]:
-        """Return the outstanding payments for approved claims, and the recoupments that are owed."""
-        claim_ids = await self.book.open_ids("payer", self.session.identity)
+    async def due(self, *, is_synchronised: bool = False) -> list[AmountDue]:
+        """Return the outstanding payments for approved claims, and the recoupments that are owed.
+
+        If the caller has just synchronised the store, `is_synchronised` skips the open claims that were not due then.
+        """
+        payer = self.session.identity
+        claim_ids = await (
+            self.book.due_ids(payer) if is_synchronised else self.book.open_ids("payer", payer)
+        )
         states = await client.look(self.session, claim_ids)
         amounts_due = []
         for claim_id, state in zip(claim_ids, states, strict=True):
@@ -391,7 +398,7 @@ class PayerService:
                         True,
                     )
                 )
-            if state.state == "granted" and state.use == "claim" and state.appealed is None:
+            if is_payable(state):
                 amounts_due.append(AmountDue(claim, totals.payable(claim.reply.reply), False))
         return amounts_due
 

@@ -34,7 +34,7 @@ async def list_payments(context: Context, request: Request) -> Response:
     own_payments = await claims_context.book.newest_payments(
         side, claims_context.session.identity, ROWS_MAX + 1
     )
-    amounts_due = await claims_context.paying.due() if side == "payer" else []
+    amounts_due = await claims_context.paying.due(is_synchronised=True) if side == "payer" else []
     settings, day = context.settings.unattended, dates.day_of(context.session.clock_ms)
     staff_amounts = [
         amount_due
