@@ -29,8 +29,8 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
     for row in _participations(transaction, patient):
         person = transaction.unpack(row.value, Person)
         yield "participations", person
-        entries = LogTables(transaction, row.log).entries()
-        yield from (("entries", entry) for entry in entries if entry.participant == person.participant)
+        entries = LogTables(transaction, row.log).entries_of(person.participant)
+        yield from (("entries", entry) for entry in entries)
     for row in transaction.rows_of(RECIPIENTS, patient):
         query = INVITATIONS.select().where(INVITATIONS.c.log == row.log, INVITATIONS.c.number == row.number)
         invitation_id, criteria_digest, _ = transaction.unpack(

@@ -37,6 +37,8 @@ from consilium.client import (
     boxes,
     chart_for,
     deposits,
+    events_of,
+    first_position,
     in_parts,
     letter_digest,
     private_data,
@@ -148,7 +150,21 @@ async def counts(session: Session, call: PublishedCriteria) -> dict[bytes, Fitti
 
 async def volunteers(session: Session, trial: bytes) -> list[Volunteer]:
     """Return the patients whose current acceptance is addressed to the session's institution."""
-    volunteer_ids = await queries.subjects(session, trial, recruitment.ANSWERED.name, 0)
+    return await volunteers_among(session, (await answer_ids_by_trial(session)).get(trial, []))
+
+
+async def answer_ids_by_trial(session: Session) -> dict[bytes, list[bytes]]:
+    """Return the ids of the patients who have ever addressed an answer to the session's institution."""
+    start_position = await first_position(session.rpc)
+    ids_by_trial: dict[bytes, dict[bytes, None]] = {}
+    async for entry in events_of(session.rpc, (recruitment.ANSWERED.name,), session.identity, start_position):
+        volunteer_id, trial_id = entry.event.subjects[:2]
+        ids_by_trial.setdefault(trial_id, {})[volunteer_id] = None
+    return {trial_id: list(volunteer_ids) for trial_id, volunteer_ids in ids_by_trial.items()}
+
+
+async def volunteers_among(session: Session, volunteer_ids: list[bytes]) -> list[Volunteer]:
+    """Return those of the patients whose current acceptance is addressed to the session's institution."""
     answers = await session.states(recruitment.WILLINGNESS, volunteer_ids) if volunteer_ids else []
     now_ms, site_volunteers = await session.tip_ms(), []
     for volunteer_id, answer in zip(volunteer_ids, answers, strict=True):

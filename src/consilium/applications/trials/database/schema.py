@@ -7,17 +7,21 @@ patients, so their own keys encrypt those rows.
 
 from __future__ import annotations
 
-from typing import Final
+from importlib import import_module
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, Unowned, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("trials", legacy="consilium.applications.trials.database.legacy")
 
 
 def _table(
-    name: str, *columns: sa.Column[bytes], retainable: bool = True, unowned: Unowned | None = None
+    name: str, *columns: sa.Column[bytes] | sa.Index, retainable: bool = True, unowned: Unowned | None = None
 ) -> sa.Table:
     return SCHEMA.table(
         name,
@@ -34,6 +38,8 @@ PEOPLE: Final = _table("people", patient_column(), sa.Column("account", sa.Large
 """The participants. `account` is a keyed hash of a linked patient's id."""
 ENTRIES: Final = _table(
     "entries",
+    sa.Column("participant", sa.LargeBinary),  # a keyed hash of the participant's id
+    sa.Index("ix_trials_entries_participant", "log", "participant", "number"),
     unowned=Unowned(
         "An audit trail must stay complete. An entry names only the trial's pseudonym.",
         until="the database is deleted",
@@ -48,3 +54,10 @@ INVITATIONS: Final = _table(
 )
 RECIPIENTS: Final = _table("recipients", patient_column(primary_key=True), retainable=False)
 """The recipients of the invitation that has the same number."""
+
+
+@SCHEMA.migration
+def _index_entries_by_participant(operations: Operations, transaction: DatabaseTransaction) -> None:
+    operations.add_column(ENTRIES.name, sa.Column("participant", sa.LargeBinary))
+    import_module(f"{__package__}.tables").fill_entry_participants(transaction)
+    transaction.rebuild_indexes(ENTRIES, "participant")

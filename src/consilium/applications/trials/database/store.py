@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from consilium.appkit import LazyStore, StoreLocation
 from consilium.applications.trials.database.values import (
@@ -35,6 +35,9 @@ if TYPE_CHECKING:  # Commands without a database also import this module, and mu
 
 SCHEMA_MODULE: Final = "consilium.applications.trials.database.schema"
 LOCK_TIMEOUT_S: Final = 5.0
+
+LogPart: TypeAlias = Literal["invitations", "participants"] | bytes
+"""All invitations, all participants with their entries, or the one participant who has this id."""
 
 
 class SiteLog:
@@ -73,15 +76,14 @@ class SiteLog:
         return cls(Path(FOLDER, f"{trial_id.hex()}{SUFFIX}"), database)
 
     @classmethod
-    async def snapshot(
-        cls, database: Database, trial_id: bytes, *, only_invitations: bool = False
-    ) -> SiteLog:
-        """Return the current contents of a trial's default log, without waiting for its lock. The copy is read-only.
+    async def snapshot(cls, database: Database, trial_id: bytes, part: LogPart) -> SiteLog:
+        """Return a read-only copy of a part of a trial's default log, without waiting for its lock.
 
-        With `only_invitations`, the copy has only `invitations` and `entry_count`.
+        Every copy has the whole log's `entry_count`. A copy of participants also has the latest invitation, without
+        its recipients.
         """
         log = cls.of_trial(database, trial_id)
-        await asyncio.to_thread(lambda: log._load(log._open(), only_invitations=only_invitations))
+        await asyncio.to_thread(lambda: log._load_part(log._open(), part))
         return log
 
     async def __aenter__(self) -> SiteLog:
@@ -162,20 +164,34 @@ class SiteLog:
         self._key = log_key(database, self.path)
         return database
 
-    def _load(self, database: Database, *, only_invitations: bool = False) -> None:
+    def _load(self, database: Database) -> None:
         from consilium.applications.trials.database.tables import LogTables
 
         with database.read() as transaction:
             tables = LogTables(transaction, self._key)
             self.invitations.extend(tables.invitations())
-            if only_invitations:
-                self.entry_count = tables.entry_count()
-                return
             for person in tables.people():
                 self._index_person(person)
             for entry in tables.entries():
                 self._index_entry(entry)
             self.batches.update((batch.number, batch) for batch in tables.batches())
+
+    def _load_part(self, database: Database, part: LogPart) -> None:
+        from consilium.applications.trials.database.tables import LogTables
+
+        with database.read() as transaction:
+            tables = LogTables(transaction, self._key)
+            if part == "invitations":
+                self.invitations.extend(tables.invitations())
+            else:
+                self.invitations.extend(filter(None, [tables.last_invitation()]))
+                for person in (
+                    filter(None, [tables.person(part)]) if isinstance(part, bytes) else tables.people()
+                ):
+                    self._index_person(person)
+                for entry in tables.entries_of(part) if isinstance(part, bytes) else tables.entries():
+                    self._index_entry(entry)
+            self.entry_count = tables.entry_count()
 
     def _write(self, change: Callable[[LogTables], None]) -> None:
         from consilium.applications.trials.database.tables import LogTables

@@ -39,6 +39,21 @@ def account_key(database: Database, patient: bytes) -> bytes:
     return database.lookup("trials.account", patient)
 
 
+def fill_entry_participants(transaction: DatabaseTransaction) -> None:
+    """Fill the column `participant` of the entries that an earlier release has stored."""
+    for page in transaction.pages(ENTRIES):
+        participant_ids = (transaction.unpack(row.value, Entry).participant for row in page)
+        rows = [
+            {**row._asdict(), "participant": _participant_key(transaction.database, participant_id)}
+            for row, participant_id in zip(page, participant_ids, strict=True)
+        ]
+        transaction.upsert(ENTRIES, rows)
+
+
+def _participant_key(database: Database, participant_id: bytes) -> bytes:
+    return database.lookup("trials.participant", participant_id)
+
+
 class LogTables:
     """Reads and writes the rows of one site log within one transaction."""
 
@@ -70,7 +85,11 @@ class LogTables:
 
     def add_entry(self, entry: Entry) -> None:
         """Append an entry. Raises Refused `trials.bad_book` if its number is taken."""
-        if not self._transaction.insert_new(ENTRIES, self._row(entry.number, entry)):
+        row = {
+            **self._row(entry.number, entry),
+            "participant": _participant_key(self._database, entry.participant),
+        }
+        if not self._transaction.insert_new(ENTRIES, row):
             raise BAD_BOOK(f"another process has written entry {entry.number}: repeat the command")
 
     def put_batch(self, batch: Batch) -> None:
@@ -105,6 +124,31 @@ class LogTables:
     def entries(self) -> list[Entry]:
         """Return the entries in order."""
         return [entry for _, entry in self._values(ENTRIES, Entry)]
+
+    def person(self, participant_id: bytes) -> Person | None:
+        """Return a participant's latest name, or None if this log has none."""
+        # With the log in the condition, SQLite would read the whole log instead of the participant's index.
+        query = PEOPLE.select().where(PEOPLE.c.patient == self._database.patient_ref(participant_id))
+        rows = [row for row in self._transaction.execute(query).all() if row.log == self._log_id]
+        latest_row = max(rows, key=lambda row: row.number, default=None)
+        return None if latest_row is None else self._transaction.unpack(latest_row.value, Person)
+
+    def entries_of(self, participant_id: bytes) -> list[Entry]:
+        """Return one participant's entries in order."""
+        participant_key = _participant_key(self._database, participant_id)
+        query = sa.select(ENTRIES.c.value).where(
+            ENTRIES.c.log == self._log_id, ENTRIES.c.participant == participant_key
+        )
+        rows = self._transaction.execute(query.order_by(ENTRIES.c.number)).all()
+        return [self._transaction.unpack(row.value, Entry) for row in rows]
+
+    def last_invitation(self) -> Asked | None:
+        """Return the latest invitation without its recipients."""
+        query = sa.select(INVITATIONS.c.value).where(INVITATIONS.c.log == self._log_id)
+        value = self._transaction.execute(query.order_by(INVITATIONS.c.number.desc()).limit(1)).scalar()
+        return (
+            None if value is None else Asked(*self._transaction.unpack(value, tuple[bytes, bytes, bytes]), [])
+        )
 
     def entry_count(self) -> int:
         """Return the number of entries without reading them. They are numbered from 1, without gaps."""

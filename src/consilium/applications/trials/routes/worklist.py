@@ -15,7 +15,7 @@ from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.contract.documents import in_force
 from consilium.applications.trials.contract.participants import PARTICIPANTS, Participant
 from consilium.applications.trials.contract.trial import ADMITTED, SITES, UNKNOWN
-from consilium.applications.trials.database.store import SiteLog
+from consilium.applications.trials.database.store import LogPart, SiteLog
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.routes import tasks
 from consilium.applications.trials.routes.settings import Study
@@ -162,7 +162,7 @@ async def require_visible(context: Context, log: SiteLog, participant_id: bytes)
 
 async def worklist(context: Context, request: Request) -> Response:
     """List the participants of all trials of this site."""
-    trials, rows = await _site_trials(context), []
+    trials, rows = await _site_trials(context, "participants"), []
     accounts = {account for trial in trials for account in trial.log.accounts_of(trial.log.people)}
     visible_accounts = await context.visible(accounts, completely=True)
     names = await context.names(visible_accounts)
@@ -195,7 +195,7 @@ async def detail(context: Context, request: Request) -> Response:
     """Show one participant."""
     participant_id = id_in(request)
     participant = await own_participant(context, participant_id)
-    trial = await _site_trial(context, participant.trial)
+    trial = await _site_trial(context, participant.trial, participant_id)
     log, submitted_count = trial.log, trial.overview.sites[participant.site].entries
     accounts = await require_visible(context, log, participant_id)
     entries = [
@@ -211,11 +211,9 @@ async def detail(context: Context, request: Request) -> Response:
             is_submitted=entry.number <= submitted_count,
         )
         for entry in log.entries
-        if entry.participant == participant_id and entry.what != OWN_CONSENT
+        if entry.what != OWN_CONSENT
     ]
-    entered_items = {
-        item for entry_participant, item in log.current_entries if entry_participant == participant_id
-    }
+    entered_items = {entry.what for entry in log.entries}
     row, visits = _participant_row(
         trial, participant_id, participant, entered_items, await context.names(accounts)
     )
@@ -224,12 +222,15 @@ async def detail(context: Context, request: Request) -> Response:
 
 async def recruitment_lists(context: Context, request: Request) -> Response:
     """List the volunteers and the invited patients."""
-    trials, volunteers, invited_rows = await _site_trials(context, only_invitations=True), [], []
+    trials, volunteers, invited_rows = await _site_trials(context, "invitations"), [], []
     names = await context.names(
         {patient for trial in trials for patient in recruiting.already_invited(trial.log)}
     )
+    answer_ids = await recruiting.answer_ids_by_trial(context.session)
     for trial in trials:
-        for volunteer in await recruiting.volunteers(context.session, trial.overview.id):
+        for volunteer in await recruiting.volunteers_among(
+            context.session, answer_ids.get(trial.overview.id, [])
+        ):
             inviter = context.institution_name(volunteer.asked_by)
             volunteers.append(VolunteerRow(volunteer.id.hex(), trial.row.id, volunteer.reach, inviter))
         for invitation_id, invitees in {
@@ -248,21 +249,21 @@ async def recruitment_lists(context: Context, request: Request) -> Response:
     )
 
 
-async def _site_trials(context: Context, *, only_invitations: bool = False) -> list[SiteTrial]:
+async def _site_trials(context: Context, part: LogPart) -> list[SiteTrial]:
     session = context.session
     # The event also names the sponsor, so it may be about another institution's admission.
     trial_ids = await queries.subjects(session, session.identity, ADMITTED.name, 0)
     return [
-        await _site_trial(context, trial_id, only_invitations=only_invitations)
+        await _site_trial(context, trial_id, part)
         for trial_id in trial_ids
         if await session.state(SITES, trial_id, session.identity)
     ]
 
 
-async def _site_trial(context: Context, trial_id: bytes, *, only_invitations: bool = False) -> SiteTrial:
+async def _site_trial(context: Context, trial_id: bytes, part: LogPart) -> SiteTrial:
     session, zone = context.session, zone_of(context)
     overview = await queries.look(session, trial_id)
-    log = await SiteLog.snapshot(context.database, trial_id, only_invitations=only_invitations)
+    log = await SiteLog.snapshot(context.database, trial_id, part)
     study_settings, now_ms = context.settings.studies.get(trial_id.hex(), Study()), await session.tip_ms()
     site, randomisation_setup, form = (
         overview.sites[session.identity],

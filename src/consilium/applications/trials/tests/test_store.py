@@ -1,11 +1,12 @@
 """A site's log on both engines: durability, locking, encryption, erasure and the import of an earlier file."""
 
 import pytest
+import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.appkit import plugins
 from consilium.applications.trials.database import store
-from consilium.applications.trials.database.schema import SCHEMA
+from consilium.applications.trials.database.schema import ENTRIES, SCHEMA
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.privacy import PRIVACY
 from consilium.applications.trials.tests.store_fixtures import (
@@ -18,6 +19,8 @@ from consilium.applications.trials.tests.store_fixtures import (
     entry,
     write_earlier_file,
 )
+from consilium.database import versions
+from consilium.database.schema import STORES
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of
 from tests.support.databases import leaked, store_location
@@ -144,7 +147,34 @@ async def test_a_snapshot_of_the_invitations_counts_the_entries_without_loading_
         await log.save_invitation(ASKED)
         for number in (1, 2):
             await log.add(entry(number))
-    snapshot = await SiteLog.snapshot(database, b"t" * 16, only_invitations=True)
+    snapshot = await SiteLog.snapshot(database, b"t" * 16, "invitations")
     assert (snapshot.invitations, snapshot.entry_count, log.entry_count) == ([ASKED], 2, 2)
     assert not snapshot.entries
     assert not snapshot.people
+
+
+@pytest.mark.parametrize("is_migrated", [False, True])
+async def test_a_snapshot_of_one_participant_has_only_their_name_and_entries(database, is_migrated):
+    trial_id, other_id, renamed = b"t" * 16, b"o" * 16, replace(PERSON, name="King")
+    async with SiteLog.of_trial(database, trial_id) as log:
+        for person in (PERSON, renamed, Person(participant=other_id, name="Somerville")):
+            await log.save_person(person)
+        for new_entry in (entry(1), entry(2, 1, "misread"), replace(entry(3), participant=other_id)):
+            await log.add(new_entry)
+        for invitation in (replace(ASKED, call=b"earlier"), ASKED):
+            await log.save_invitation(invitation)
+    async with SiteLog.of_trial(database, b"u" * 16) as other_log:
+        await other_log.save_person(PERSON)
+        await other_log.add(entry(1))
+    if is_migrated:
+        with database.write() as transaction:
+            for index in ENTRIES.indexes:
+                index.drop(transaction.connection)
+            transaction.connection.execute(sa.text(f"ALTER TABLE {ENTRIES.name} DROP COLUMN participant"))
+            transaction.execute(STORES.update().where(STORES.c.name == "trials").values(version=1))
+        versions.upgrade(database, SCHEMA)
+    snapshot = await SiteLog.snapshot(database, trial_id, WHO)
+    assert (snapshot.people, snapshot.entries) == ({WHO: renamed}, [entry(1), entry(2, 1, "misread")])
+    assert (snapshot.entry_count, snapshot.invitations) == (3, [replace(ASKED, people=[])])
+    database.erase(WHO, [SCHEMA])
+    assert not (await SiteLog.snapshot(database, trial_id, WHO)).people
