@@ -22,10 +22,12 @@ READS_EVERYTHING: Final = {
     "GET /apps/vaccination/.well-known/crl/{kid}.json": "The response is the list of all revoked cards.",
     "GET /apps/devices/alerts": "The response is the list of all open alerts. It reads no closed one.",
     "POST /apps/prescription/worklist as pharmacist": "It returns all that the pharmacy holds, and reads no other.",
+    "GET /apps/claims/desk/payments?side=payer as claims-reviewer": "It lists all amounts due, and reads only those.",
 }
 """The justified exceptions."""
 
 BELOW_THEIR_LIMIT: Final = {
+    "GET /apps/audit/accesses": "It reads a total for each quarter of an hour, and each reader's counts for each day.",
     "GET /apps/audit/accesses?patient={patient}": "It checks the flags of this patient's readers, for each day.",
     "GET /apps/audit/emergencies": "It lists the emergencies of the last EMERGENCY_DAYS.",
     "GET /apps/claims/desk/claims": "It stops at SCANNED_CLAIMS_MAX, but the newest claims are other ones.",
@@ -42,17 +44,14 @@ BELOW_THEIR_LIMIT: Final = {
 """The operations that grow in the test although their code has a limit. The test does not prove those limits."""
 
 KNOWN_FAULTS: Final = {
-    "GET /apps/audit/accesses": "It counts all accesses of the period for the total.",
-    "GET /apps/claims/desk/payments?side=payer as claims-reviewer": "It reads every open claim for the amounts due.",
     "GET /apps/devices/devices": "It reads every device's assignments before it applies its limit.",
-    "GET /apps/trials/participants": "It reads every participant's log before it applies its limit.",
-    "GET /apps/trials/recruitment": "It reads every trial, invitation and answer.",
+    "GET /apps/trials/participants": "It reads every participant and entry, to sort by urgency before its limit.",
+    "GET /apps/trials/recruitment": "Besides its whole lists, it reads the site's expired and withdrawn answers.",
     "job devices.gateway": "It checks all patients who are due in one round, and a day makes all of them due.",
 }
 """The operations that grow and should not. Nothing justifies them: fix one, and delete its line.
 
-Two more faults do not show in the test's data. A session's first `erasure.pending` reads every request, and the page
-of one trial participant loads that trial's whole log.
+One more fault does not show in the test's data: a session's first `erasure.pending` reads every request.
 """
 
 _WRITING_ROUTES: Final = """
@@ -83,7 +82,6 @@ UNMEASURED: Final = {
     **_each("It needs a large file, which the demo lacks.", "RPC", "custodian.piece"),
     **_each("It needs a network without a quorum.", "RPC", "summary.open"),
     **_each("It needs a video call.", "RPC", "rooms.relays"),
-    "RPC readings.open": "It has no sample yet. Current clients call `readings.page` instead.",
     **_each(
         "It needs an identity provider or an app that the demo lacks.",
         "GET",
@@ -94,16 +92,11 @@ UNMEASURED: Final = {
         "GET",
         """
         /apps/claims/claims/{id}/837 /apps/genomes/variants/{id} /apps/messages/threads/{id}/files/{digest}
-        /apps/supply/epcis/bizLocations/{value} /apps/supply/epcis/bizLocations/{value}/events
-        /apps/supply/epcis/capture/{capture_id} /apps/supply/epcis/queries/{name}
-        /apps/supply/epcis/queries/{name}/events /fhir/Consent/{id}/$to-sign /fhir/Patient/{id}/$risk /fhir/Task/{id}
-        /fhir/Task/{id}/$status /staff/declarations/{code} /staff/review/{number} /staff/unfinished/{about}
+        /fhir/Consent/{id}/$to-sign /fhir/Patient/{id}/$risk /fhir/Task/{id}
+        /fhir/Task/{id}/$status /staff/declarations/{code} /staff/review/{number}
         """,
     ),
-    "GET /fhir/CoverageEligibilityRequest/$submit": "It has no sample yet.",
-    **_each(
-        "It has no sample yet.", "POST", "/apps/recovery/guardian-requests /apps/recovery/guardian-reviews"
-    ),
+    "POST /apps/recovery/guardian-requests": "It has no sample yet.",
 }
 """The registered operations that no sample reaches. A read in this list is a gap in the test, and may be unbounded."""
 

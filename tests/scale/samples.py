@@ -2,29 +2,34 @@
 
 from __future__ import annotations
 
+import json
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from random import Random
 from types import SimpleNamespace
 from typing import Any, Final
+from unittest.mock import patch
 from urllib.parse import quote
 
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.roles import family
-from consilium.client import patient_requests
+from consilium.client import drafts, patient_requests
 from consilium.client.operations.charts import own_records, patient_data
 from consilium.client.operations.identity import staff
 from consilium.client.operations.network import credentials, governance, history
 from consilium.client.operations.records import erasure, writing
 from consilium.client.patient_calls import PatientChannel
+from consilium.client.rpc import readings
 from consilium.client.rpc.patient_requests import LIST_CORRECTIONS, CorrectionRequests
 from consilium.client.wallet import pseudonyms
+from consilium.contracts.api import representation
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.records.records import RECORDS
 from consilium.gateway.oversight.routes import with_built_in
 from consilium.gateway.smart.scopes import PERMISSION
+from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.callers import Caller, Reply
 from tests.fuzzing import samples as fuzzing_samples
 from tests.fuzzing.client import FORM, Client, Report, form_of
@@ -64,6 +69,8 @@ IDS: Final = {
     "provenance": "doctor /fhir/Provenance?patient={patient} entry 0 resource id",
     "consent": "researcher /fhir/Consent?patient={patient} entry 0 resource id",
     "disclosure": "auditor /fhir/AuditEvent?patient={patient} entry 0 resource id",
+    "capture": "supplier /apps/supply/epcis/capture 0 captureID",
+    "location": "supplier /apps/supply/epcis/bizLocations member 0",
     "event": "supplier /apps/supply/epcis/events epcisBody queryResults resultsBody eventList 0 eventID",
 }
 """Where to find the value of each name in braces: a caller, a path, and the keys that lead into its response."""
@@ -92,7 +99,7 @@ GETS: Final = {
         /apps/audit/accesses?patient={patient}
         /apps/directory/fhir/Organization /apps/directory/fhir/Organization/{organization}
         /apps/directory/bulk/Organization.ndjson
-        /cds-services/care-plans/Patient/{patient} /staff/charts/{patient}
+        /cds-services/care-plans/Patient/{patient} /staff/charts/{patient} /staff/unfinished/{patient}
         /fhir/Patient/{patient}/$everything /fhir/Patient/{patient}/$summary /fhir/Patient/{patient}/Condition
         /fhir/Patient/$ihe-pix?sourceIdentifier={system}|{number} /fhir/Patient?identifier={system}|{number}
         /fhir/Patient?family=Alvarez&birthdate=1968-04-12 /fhir/Observation?patient={patient}
@@ -125,7 +132,9 @@ GETS: Final = {
         /apps/supply/deliveries /apps/supply/lots /apps/supply/lots/{lot}
     """,
     "supplier": """
-        /apps/supply/epcis/events/{event}
+        /apps/supply/epcis/events/{event} /apps/supply/epcis/queries/receipts /apps/supply/epcis/queries/receipts/events
+        /apps/supply/epcis/capture/{capture}
+        /apps/supply/epcis/bizLocations/{location} /apps/supply/epcis/bizLocations/{location}/events
         /apps/supply/epcis/eventTypes/ObjectEvent /apps/supply/epcis/eventTypes/ObjectEvent/events
         /apps/supply/epcis/bizSteps/receiving /apps/supply/epcis/bizSteps/receiving/events
         /apps/supply/epcis/dispositions/active /apps/supply/epcis/dispositions/active/events
@@ -144,6 +153,26 @@ POSTS: Final = (
         "doctor",
         "/apps/audit/export",
         {"first_day": "2030-01-07", "last_day": "2030-01-07", "entries": ["{access}"]},
+    ),
+    (
+        "doctor",
+        "/fhir/CoverageEligibilityRequest/$submit",
+        {
+            "resourceType": "CoverageEligibilityRequest",
+            "id": "question",
+            "status": "active",
+            "purpose": ["benefits"],
+            "patient": {"reference": "Patient/{patient}"},
+            "created": "2030-01-07",
+            "insurance": [
+                {
+                    "focal": True,
+                    "coverage": {
+                        "identifier": {"system": "https://oak-hill.example/members", "value": "OH730114200"}
+                    },
+                }
+            ],
+        },
     ),
     ("doctor", "/apps/vaccination/verifications", {"verifiableCredential": ["{card}"]}),
     ("doctor", "/staff/patients/_search", {"text": family.CHILD.given}),
@@ -166,6 +195,35 @@ POSTS: Final = (
     ("pharmacist", "/apps/prescription/worklist", {}),
 )
 """The samples of routes that read although their method is POST. A text is sent as a form."""
+
+WRITES: Final = (
+    ("doctor", "/staff/unfinished/{patient}", {"text": "She has a cough.", "after": 0}),
+    ("supplier", "/apps/supply/epcis/queries", {"name": "receipts", "query": {"EQ_bizStep": ["receiving"]}}),
+    (
+        "supplier",
+        "/apps/supply/epcis/capture",
+        {
+            "@context": ["https://ref.gs1.org/standards/epcis/epcis-context.jsonld"],
+            "type": "EPCISDocument",
+            "schemaVersion": "2.0",
+            "creationDate": fuzzing_samples.TIME,
+            "epcisBody": {
+                "eventList": [
+                    {
+                        "type": "ObjectEvent",
+                        "eventTime": fuzzing_samples.TIME,
+                        "eventTimeZoneOffset": "+00:00",
+                        "action": "OBSERVE",
+                        "bizStep": "storing",
+                        "epcList": ["urn:epc:id:sgtin:9521001.012345.77"],
+                        "bizLocation": {"id": "urn:epc:id:sgln:9521005.00000.0"},
+                    }
+                ]
+            },
+        },
+    ),
+)
+"""The POST requests that create what the demo lacks, once before the measurement."""
 
 PATIENT_CALLS: Final = (
     "claims.payments",
@@ -232,6 +290,8 @@ class Samples:
             if request.path in FUZZER_WRITES:
                 reply = await self._callers[request.user].request(request.method, request.path, request.body)
                 self._ids[request.body["resourceType"].lower()] = reply.accepted().json["id"]
+        for role, path, body in WRITES:
+            await self._send(role, "POST", path, body)
         self._ids["receipt"] = b64encode(
             await authority.rpc.state_receipt(IDENTITIES.key(authority.identity))
         ).decode()
@@ -284,6 +344,8 @@ class Samples:
         for request in self._fuzzer_requests:
             if request.path in FUZZER_READS:
                 samples[f"POST {request.path}"] = partial(self._post, request.path, request.body)
+        samples["POST /apps/recovery/guardian-reviews"] = self._review_guardian_request
+        samples["RPC readings.open"] = self._read_without_pages
         samples |= {"login": self.log_in, "export of a group": self._export}
         samples |= {f"patient's call {name}": partial(self._call_as_patient, name) for name in PATIENT_CALLS}
         return samples | dict(self._rpc_samples()) | dict(self._sdk_samples())
@@ -345,6 +407,22 @@ class Samples:
         demo, (application, call) = self._region.demo, name.split(".")
         hospital = demo.session(DemoSite.HOSPITAL).identity
         await (await PatientChannel.open(demo.patients[0].session, application, hospital)).call(call)
+
+    async def _review_guardian_request(self) -> None:
+        demo = self._region.demo
+        hospital, (patient, guardian) = demo.session(DemoSite.HOSPITAL), demo.patients[:2]
+        appointment = representation.Appoint(
+            patient.account, guardian.account, representation.GUARDIAN, 0, 0, None
+        )
+        draft = drafts.drafted(hospital, "representation.appoint", appointment)
+        await self._post("/apps/recovery/guardian-reviews", json.loads(drafts.draft_to_json(draft)))
+
+    async def _read_without_pages(self) -> None:
+        """Read one record as a client does whose node lacks `readings.page`."""
+        demo, record = self._region.demo, bytes.fromhex(self._ids["provenance"].removeprefix("ledger-"))
+        session = demo.staff("doctor").session
+        with patch.object(readings, "read_page", side_effect=Refused("rpc.unknown_method")):
+            await own_records.read_own(session, "TREAT", demo.patients[0].account, [record])
 
     def _add_service(self, name: str, role: str) -> None:
         """Register the fuzzer's backend service at the hospital where a role works."""
