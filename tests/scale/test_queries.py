@@ -13,6 +13,9 @@ from consilium.applications.prescription.database import deliveries, schema as p
 from consilium.applications.rewards.database import goals, schema as rewards
 from consilium.database import care_plans, filings, versions
 from consilium.database.schema import STORES
+from consilium.gateway.oversight import access_search, access_tables
+from consilium.gateway.oversight.accesses import Access, Part
+from consilium.gateway.oversight.flags import Thresholds
 from tests.scale.query_steps import add_rows, count_steps, on_sqlite
 from tests.support.databases import database as database, database_url as database_url
 
@@ -106,3 +109,28 @@ def test_a_released_store_gets_the_current_indexes(database, schema, version, ta
     assert {index["name"]: index["column_names"] for index in stored_indexes} == {
         index.name: index.columns.keys() for index in table.indexes
     }
+
+
+@on_sqlite
+@pytest.mark.parametrize("person", [None, access_search.Person(["01" * 16])])
+def test_the_auditors_search_costs_the_same_if_a_reader_opens_more_charts(database, person):
+    database.prepare(access_tables.SCHEMA)
+    fields = {
+        "source": "ledger",
+        "time_ms": NOW_MS,
+        "records": 5,
+        "reader": "01" * 16,
+        "institution": "02" * 16,
+    }
+    fields |= {"purpose": "TREAT", "allowed": True, "bases": ["policy"]}
+    search = partial(
+        access_search.search, database, range(NOW_MS, NOW_MS + 3_600_000), Thresholds(), 5, person
+    )
+    step_counts = []
+    with database.write() as transaction:
+        for numbers in (range(100), range(100, 200)):
+            accesses = [Access(id=str(number), patient=f"{number:032x}", **fields) for number in numbers]
+            access_tables.add(transaction, [Part(access.id, access, height=1) for access in accesses])
+            assert search().total == numbers.stop
+            step_counts.append(count_steps(transaction, lambda _: search()))
+    assert 0 < step_counts[1] <= step_counts[0] * 1.02

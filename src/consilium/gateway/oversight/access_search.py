@@ -64,19 +64,18 @@ def search(
 ) -> Matches:
     """Return at most `rows_max` accesses of a period, and as many of the flags to which the matches contribute."""
     with database.read() as transaction:
-        access_filters: list[sa.ColumnElement[bool]] = []
+        own_accesses, late_reports = map(ACCESSES.select().where, _period_conditions(period))
         day_filters, readers = [], [ALL_READERS]
         if person is not None:
             readers = _reader_keys(transaction, person, period)
-            access_filters.append(ACCESSES.c.reader.in_(readers))
+            own_accesses = own_accesses.where(ACCESSES.c.reader.in_(readers))
+            # The cast makes SQLite use the index of the few reports instead of that of all the readers' accesses.
+            late_reports = late_reports.where(sa.cast(ACCESSES.c.reader, sa.LargeBinary).in_(readers))
             day_filters.append(DAYS.c.reader.in_(readers))
         if patient is not None:
-            access_filters.append(ACCESSES.c.patient == database.patient_ref(patient))
+            is_patient = ACCESSES.c.patient == database.patient_ref(patient)
+            own_accesses, late_reports = own_accesses.where(is_patient), late_reports.where(is_patient)
         rows: list[sa.Row[Any]] = []
-        own_accesses, late_reports = (
-            ACCESSES.select().where(is_in_period, *access_filters)
-            for is_in_period in _period_conditions(period)
-        )
         for query in (own_accesses, late_reports):
             newest_first = query.order_by(ACCESSES.c.slot.desc(), ACCESSES.c.position.desc())
             rows += transaction.execute(newest_first.limit(rows_max - len(rows))).all()

@@ -58,7 +58,7 @@ ACCESSES: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Index("ix_audit_accesses_slot", "slot", "position"),
     sa.Index("ix_audit_accesses_patient_slot", "patient", "slot"),
-    sa.Index("ix_audit_accesses_reader_slot", "reader", "slot"),
+    sa.Index("ix_audit_accesses_reader_slot", "reader", "slot", "position"),
     sa.Index("ix_audit_accesses_opening_slot", "opening", "slot"),
     cache=_REBUILT,
 )
