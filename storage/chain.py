@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeVar
 
 import msgspec
@@ -156,15 +156,15 @@ class ChainStore:
             if not self._state.is_warm:
                 self._state.preload()
 
-    def index_kinds(self) -> bool:
+    def index_kinds(self, catch_up: Callable[[KeyValueReader, int, int], tuple[list[Write], int]]) -> bool:
         """Add some older heights to the index of events by kind, and return whether there were any.
 
-        It may run concurrently with `commit`, but not with itself.
+        `catch_up` is `node.stores.event_indexing.catch_up_writes`. This may overlap with `commit`, but not with itself.
         """
         tip_height = self._tip.height  # Read this first: a commit raises the mark before the tip.
         if (first_height := self._kinds_indexed_below) > tip_height:
             return False
-        writes, mark = kind_index.catch_up_writes(self._store, first_height, tip_height)
+        writes, mark = catch_up(self._store, first_height, tip_height)
         with self._write_lock:
             self._store.write(writes, sync=False)
             self._kinds_indexed_below = mark

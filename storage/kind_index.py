@@ -1,7 +1,7 @@
 """The index of events by kind, with which a search for rare events costs only as much as its matches.
 
 Each kind has one row for each height at which it occurs. The index covers the heights below a stored mark. A commit
-extends it if it is up to date. Otherwise, as in a store that an earlier release wrote, `catch_up_writes` extends it in
+extends it if it is up to date. Otherwise, as in a store that an earlier release wrote, the node extends it in
 steps, and searches scan the heights from the mark on. The index is local, and earlier releases ignore its rows.
 
 Events with a single subject have rows of their own. That separates the few enrolments of institutions, which have no
@@ -13,14 +13,10 @@ from __future__ import annotations
 import struct
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Final
 
 from consilium.ledger.execution import Event
-from consilium.storage import events as event_log, schema
+from consilium.storage import schema
 from consilium.storage.kv import KeyValueReader, Write
-
-CATCH_UP_EVENTS: Final = 5_000
-"""The events after which a step of catching up ends, at the end of a height."""
 
 
 def indexed_below(store: KeyValueReader) -> int:
@@ -37,21 +33,4 @@ def height_writes(height: int, events: Iterable[Event]) -> list[Write]:
         (schema.at_height(schema.kind_prefix(*kind), height), struct.pack(f">{len(indexes)}I", *indexes))
         for kind, indexes in indexes_by_kind.items()
     ]
-    return [*rows, _mark(height + 1)]
-
-
-def catch_up_writes(store: KeyValueReader, first_height: int, tip_height: int) -> tuple[list[Write], int]:
-    """Return the writes that index some heights from `first_height` on, and the new mark."""
-    writes: list[Write] = []
-    event_count = 0
-    for height, raw_events in event_log.raw_heights(store, first_height):
-        if height > tip_height:
-            break
-        writes += height_writes(height, map(event_log.decode_event, raw_events))
-        if (event_count := event_count + len(raw_events)) >= CATCH_UP_EVENTS:
-            return writes, height + 1
-    return [*writes, _mark(tip_height + 1)], tip_height + 1
-
-
-def _mark(height: int) -> Write:
-    return schema.KINDS_INDEXED, height.to_bytes(8, "big")
+    return [*rows, (schema.KINDS_INDEXED, (height + 1).to_bytes(8, "big"))]

@@ -16,6 +16,7 @@ import structlog
 
 from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS
+from consilium.node.stores.event_indexing import catch_up_writes
 from consilium.node.stores.space import CompactionSettings, check_disk_space
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.periodic import until_next_round_s
@@ -98,7 +99,7 @@ class Housekeeper:
         while not self._chain.is_warm and loop.time() < until_s:
             await in_thread(self._chain.warm)
         while loop.time() < until_s:
-            if not await asyncio.to_thread(self._chain.index_kinds):
+            if not await asyncio.to_thread(self._chain.index_kinds, catch_up_writes):
                 break
             await asyncio.sleep(INDEX_PAUSE_S)
         await asyncio.sleep(max(0.0, until_s - loop.time()))

@@ -168,7 +168,7 @@ class OwnReadingLog:
 
     def committed_hashes(self, batch: ReadingBatch) -> list[bytes]:
         """Return the hashes of a commitment's entries. Raises Refused `readings.bad_log` on a mismatch."""
-        hashes = [
+        hashes: list[bytes] = [
             self.line(entry_sequence).entry.hash
             for entry_sequence in range(batch.first, batch.first + batch.count)
         ]

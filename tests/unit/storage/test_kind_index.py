@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ledger.execution import Event
-from consilium.node.stores import event_search
+from consilium.node.stores import event_indexing, event_search
 from consilium.node.stores.event_search import Query
 from consilium.storage import kind_index, schema
 from consilium.storage.events import EVENTS_PER_ROW, Place, event_writes
@@ -71,12 +71,12 @@ def test_a_search_matches_a_list_at_every_stage_of_the_index(heights, query, aft
     ]
     store = store_of(heights, mark)
     with (
-        mock.patch.object(kind_index, "CATCH_UP_EVENTS", 30),
+        mock.patch.object(event_indexing, "CATCH_UP_EVENTS", 30),
         mock.patch.multiple(event_search, SCANNED_EVENTS_MAX=20, MISSES_MAX=2),
     ):
         assert all_found(store, query, tip_height, after, limit) == expected
         while (mark := kind_index.indexed_below(store)) <= tip_height:
-            store.write(kind_index.catch_up_writes(store, mark, tip_height)[0], sync=False)
+            store.write(event_indexing.catch_up_writes(store, mark, tip_height)[0], sync=False)
             assert all_found(store, query, tip_height, after, limit) == expected
 
 
@@ -99,7 +99,7 @@ def test_a_rare_kind_costs_the_same_rows_with_ten_times_the_history(subject):
 
 
 def test_a_store_without_the_index_builds_it_across_commits_and_restarts(monkeypatch):
-    monkeypatch.setattr(kind_index, "CATCH_UP_EVENTS", 1)
+    monkeypatch.setattr(event_indexing, "CATCH_UP_EVENTS", 1)
     store = MemoryKV()
     run = Run(store)
     run.add_many(6)
@@ -107,9 +107,9 @@ def test_a_store_without_the_index_builds_it_across_commits_and_restarts(monkeyp
     store.write([(key, None) for key in index_keys], sync=True)
     for _ in range(2):
         run.chain = run.open()
-        assert run.chain.index_kinds()
+        assert run.chain.index_kinds(event_indexing.catch_up_writes)
         run.add_many(1)
-    while run.chain.index_kinds():
+    while run.chain.index_kinds(event_indexing.catch_up_writes):
         pass
     run.add_many(1)
     assert kind_index.indexed_below(store) == run.chain.tip.height + 1
