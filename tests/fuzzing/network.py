@@ -44,11 +44,11 @@ async def open_hospitals(
     samples: list[Request] = []
     send = GatewayClient.request
 
-    async def send_and_record(client, method, target, body=None, content_type="application/json"):
+    async def send_and_record(client, method, target, body=None, content_type="application/json", **options):
         path, _, query = target.partition("?")
         if not path.endswith("$anchor"):  # The number of these requests depends on the machine's speed.
             samples.append(Request(method, path, parse_qsl(query), body, content_type, user=client._subject))
-        return await send(client, method, target, body, content_type)
+        return await send(client, method, target, body, content_type, **options)
 
     with ExitStack() as ports, mock.patch.object(GatewayClient, "request", send_and_record):
 

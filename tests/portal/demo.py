@@ -141,7 +141,8 @@ async def demo_of(
             )
             institutions = sorted([*members, *guests], key=lambda institution: institution.site)
             network = await seeding.seed(folder, state, modules, institutions, people)
-            assert {name: step.error for name, step in state.steps.items() if step.status != "ready"} == {}
+            errors = {name: step.error for name, step in state.steps.items() if step.status != "ready"}
+            assert not errors, errors
             gateways = {institution.gateway_url for institution in members}
             STOPPED_ENDPOINTS.difference_update(gateways)
             demo = Demo(folder, network)
