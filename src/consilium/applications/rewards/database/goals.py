@@ -41,7 +41,10 @@ def put(transaction: DatabaseTransaction, participant: Participant) -> None:
 def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Participant]:
     """Return the participants whose check is due, in an order that does not depend on when they joined."""
     columns = PARTICIPANTS.c
-    query = sa.select(columns.details).where(columns.due_ms <= now_ms).order_by(columns.patient).limit(limit)
+    # Without the subquery, some versions of SQLite scan all participants to avoid sorting.
+    due_patients = sa.select(columns.patient).where(columns.due_ms <= now_ms).correlate(None)
+    query = sa.select(columns.details).where(columns.patient.in_(due_patients))
+    query = query.order_by(columns.patient).limit(limit)
     return [
         transaction.unpack(details, Participant) for details in transaction.execute(query).scalars().all()
     ]
