@@ -254,12 +254,12 @@ def _index_claims_and_payments_in_order(operations: object, transaction: Databas
 
 @SCHEMA.migration
 def _index_payments_by_party_and_due_claims(operations: Operations, transaction: DatabaseTransaction) -> None:
-    connection = transaction.connection
-    columns = sa.inspect(connection).get_columns(CLAIMS.name, connection.schema_for_object(CLAIMS))
+    schema_name = transaction.connection.schema_for_object(CLAIMS)
+    columns = sa.inspect(transaction.connection).get_columns(CLAIMS.name, schema_name)
     if all(column["name"] != "may_be_due" for column in columns):
         operations.add_column(CLAIMS.name, _may_be_due())
     # Only the ledger knows which of the open claims with a response are due.
-    connection.execute(
+    transaction.execute(
         CLAIMS.update().where(CLAIMS.c.is_open, CLAIMS.c.reply.is_not(None)).values(may_be_due=True)
     )
     transaction.rebuild_indexes(CLAIMS, "may_be_due")
