@@ -1,4 +1,4 @@
-"""Add the heights that it lacks to the index of events by kind, which `storage.kind_index` describes."""
+"""Extend the index of events by kind (`storage.kind_index`) to the blocks that were stored without it."""
 
 from __future__ import annotations
 
