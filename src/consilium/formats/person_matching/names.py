@@ -1,0 +1,89 @@
+"""Read the names of a FHIR Patient as comparable words, without case, accents, titles and punctuation."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Mapping
+from functools import cache
+from typing import Any, Final
+
+NAMES_MAX: Final = 16
+"""The maximum number of names compared per patient."""
+WORDS_MAX: Final = 12
+NEWBORN_WORDS: Final = frozenset(
+    {"baby", "babyboy", "babygirl", "boy", "girl", "infant", "newborn", "twin", "triplet", "bb", "bg"}
+)
+"""The words that stand in for the given name of a newborn."""
+NO_NAMES: Final = frozenset(
+    {
+        *("unknown", "unk", "unbekannt", "inconnu", "inconnue", "desconocido", "desconocida", "sconosciuto"),
+        *("sconosciuta", "onbekend", "desconhecido", "desconhecida", "noname", "anonymous"),
+    }
+)
+
+_SPELLINGS: Final = str.maketrans(
+    {"ø": "o", "œ": "o", "æ": "a", "ł": "l", "đ": "d", "ð": "d", "þ": "th", "ı": "i"}
+    | dict.fromkeys("'’`ʼ´", "")
+)
+_VOWELS: Final = re.compile(r"(?<=[aou])e|(?<=a)a")
+"""Removes the second vowel of transliterations, so that Müller, Mueller and Muller match."""
+_TITLES: Final = frozenset(
+    {
+        *("mr", "mrs", "ms", "miss", "mx", "sir", "dr", "prof", "professor", "med", "phd", "herr", "frau"),
+        *("mme", "mlle", "sr", "sra", "srta", "sig", "dott", "dhr", "mevr"),
+    }
+)
+_GENERATIONS: Final = {
+    **dict.fromkeys(("sr", "snr", "senior"), 1),
+    **dict.fromkeys(("jr", "jnr", "junior", "ii", "2nd"), 2),
+    **dict.fromkeys(("iii", "3rd"), 3),
+    **dict.fromkeys(("iv", "4th"), 4),
+}
+
+
+def words_of(text: str) -> list[str]:
+    """Split a part of a name into words. Stored hashes depend on the result, so it must not change."""
+    words = [_VOWELS.sub("", word) for word in _split(text)]
+    return [word for word in words if word not in _TITLES] or words
+
+
+def generation_of(patient: Mapping[str, Any]) -> int:
+    """Return 1 for Sr, 2 for Jr or II, 3 for III and 4 for IV, or 0 if no name has such a suffix."""
+    for name in patient.get("name", [])[:NAMES_MAX]:
+        suffixes = [word for suffix in name.get("suffix", []) for word in _split(suffix or "")]
+        for text in (name.get("family"), name.get("text"), " ".join(filter(None, name.get("given", [])))):
+            suffixes += _split(text or "")[1:][-1:]
+        for suffix in suffixes:
+            if suffix in _GENERATIONS:
+                return _GENERATIONS[suffix]
+    return 0
+
+
+def without_generation(words: list[str]) -> list[str]:
+    """Return the words of a part of a name without a final Jr or III."""
+    return words[:-1] if len(words) > 1 and words[-1] in _GENERATIONS else words
+
+
+def formal_names(given_name: str) -> frozenset[str]:
+    """Return a given name and the English names for which it is a nickname, such as `robert` for `bob`."""
+    return frozenset({given_name, *_formal_names_by_nickname().get(given_name, ())})
+
+
+@cache
+def _formal_names_by_nickname() -> Mapping[str, frozenset[str]]:
+    from nicknames import NickNamer
+
+    return {
+        _VOWELS.sub("", nickname): frozenset(_VOWELS.sub("", name) for name in names)
+        for nickname, names in NickNamer().canonical_lookup.items()
+    }
+
+
+def _split(text: str) -> list[str]:
+    letters = unicodedata.normalize("NFKD", text.casefold())
+    folded_text = "".join(letter for letter in letters if not unicodedata.combining(letter))
+    return "".join(
+        letter if unicodedata.category(letter)[0] in "LNM" else " "
+        for letter in folded_text.translate(_SPELLINGS)
+    ).split()
