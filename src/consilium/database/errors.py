@@ -5,6 +5,16 @@ from typing import Final
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 
 AREAS: Final = {
+    "Merges of patients": {
+        "merge.conflict": CatalogueEntry(
+            "The two accounts cannot be merged, for example because a colleague has already merged one of them.",
+            "Search for both patients again, and merge the accounts that the search shows.",
+        ),
+        "merge.no_reason": CatalogueEntry(
+            "The merge or its undoing has no reason, or the reason is too long.",
+            "Give a short reason. It is stored with the merge.",
+        ),
+    },
     "The institution's database": {
         "database.unreachable": CatalogueEntry(
             "The database server did not answer, refused the login or is a standby, or the database file cannot be "

@@ -40,6 +40,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.care_plans",
     "consilium.database.care_relationships",
     "consilium.database.recorded_deaths",
+    "consilium.database.staff_merges",
     # The node
     "consilium.node.services.patient_index.directory",
     "consilium.node.services.patient_index.tag_table",
