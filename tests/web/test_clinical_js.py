@@ -451,7 +451,7 @@ def test_the_patient_banner_merges_names_flags_and_devices_from_all_sources(desc
     )["banner"]
     assert (banner["name"], banner["otherNames"]) == ("Layla New", ["Layla Old (maiden name)"])
     assert (banner["deceased"], banner["age"], banner["sex"]) == ("died 30 November 2026", "", "female")
-    assert banner["identifiers"] == [{"label": "MRN", "value": "7"}]
+    assert banner["identifiers"] == [{"label": "MRN", "value": "7", "source": "north", "issuer": ""}]
     assert texts(banner["warnings"]) == [
         "The records disagree about the date of birth: 31 December 1961, 13 December 1961."
     ]

@@ -1,15 +1,15 @@
 // Builds the patient banner from the records of all sources.
 
-import type { Identifier } from "fhir/r4.js";
 import { isBefore } from "./calendar.ts";
-import { conceptText, nameText, qualified, rankNames, type Formats } from "./datatypes.ts";
+import { nameText, qualified, rankNames, type Formats } from "./datatypes.ts";
 import type { Described } from "./describe.ts";
 import { isDirective } from "./directives.ts";
-import { distinct, fold, groupBy, join, list, objects, text, type Json } from "./elements.ts";
+import { distinct, fold, groupBy, join, list, text, type Json } from "./elements.ts";
+import { patientIdentifiers } from "./identifiers.ts";
 import { absenceScope, dateOf, groupByIdentity, hasCode, lineOf, newestFirst, saysNothing } from "./reconcile.ts";
 import { TIMING } from "./texts/phrases.ts";
 import type { Context } from "./titles.ts";
-import type { Banner, ChartRecord, ClinicalDate, ListItem, Warning } from "./types.ts";
+import type { Banner, ChartRecord, ClinicalDate, ListItem, ReaderInstitution, Warning } from "./types.ts";
 
 export const BANNER_TYPES = ["Patient", "Flag", "Device", "DeviceUseStatement"];
 const MONTHS_SHOWN_MAX = 23;
@@ -31,14 +31,6 @@ function ageText({ language, calendar }: Formats, birth: ClinicalDate): string {
   if (most > 0 || birth.iso.length < 10) return amount(Math.max(least, 0), most, "mo");
   const days = Math.round((Date.parse(calendar.today) - Date.parse(birth.iso.slice(0, 10))) / 86_400_000);
   return amount(days, days, "d");
-}
-
-function identifiers(formats: Formats, patients: Json[]): Banner["identifiers"] {
-  const all = patients.flatMap((patient) => objects<Identifier>(patient.identifier).filter(({ value }) => text(value) && value !== patient.id));
-  return [...groupBy(all, ({ value }) => text(value))].map(([value, [{ type, use }]]) => ({
-    label: qualified(conceptText(formats, type) || formats.language.phrase("identifier"), use === "old" || use === "temp" ? formats.language.code(use) : ""),
-    value,
-  }));
 }
 
 /** Merges the confirmed records, and lists the unconfirmed ones after them. */
@@ -75,7 +67,7 @@ function devicesInUse<R extends ChartRecord>({ references }: Context, valid: Des
   return [...statements, ...devices].filter((item) => isInForce(item) && !absenceScope(item) && !saysNothing(item));
 }
 
-export function buildBanner<R extends ChartRecord>(context: Context, all: Described<R>[]): Banner<R> {
+export function buildBanner<R extends ChartRecord>(context: Context, all: Described<R>[], reader?: ReaderInstitution): Banner<R> {
   const { language, calendar } = context;
   const valid = all.filter(({ entry }) => !entry.voided).sort(newestFirst);
   const records = valid.filter(({ entry }) => entry.type === "Patient").sort((a, b) => Number(hasCode(a, "inactive")) - Number(hasCode(b, "inactive")));
@@ -104,7 +96,7 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
     birthDate: births[0] ?? null,
     age: births[0] && !isDeceased ? ageText(context, births[0]) : "",
     sex: language.code(sexes[0] ?? ""),
-    identifiers: identifiers(context, patients),
+    identifiers: patientIdentifiers(context, used, reader),
     deceased: deaths[0] ? language.phrase("died", { date: deaths[0].day }) : isDeceased ? language.phrase("deceased") : "",
     warnings: [...groupBy(warnings, (warning) => warning.text).values()].map(([first]) => first),
     flags: [...linesOf(valid.filter((item) => item.entry.type === "Flag" && isInForce(item))), ...directiveLines(context, valid)],

@@ -74,7 +74,8 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
 
   const byId = lazy(() => new Map(records.map((record) => [record.recordId, record])));
   const entries = lazy(() => records.map(described).sort(newestFirst).map(({ entry }) => entry));
-  const banner = lazy(() => buildBanner(context, records.filter(({ resource }) => BANNER_TYPES.includes(typeOf(resource)) || isDirective(object(resource))).map(described)));
+  const banner = lazy(() => buildBanner(context, records.filter(({ resource }) => BANNER_TYPES.includes(typeOf(resource)) || isDirective(object(resource))).map(described),
+    options.institution));
   const medications = lazy(() => reconcileMedications(context, ofType(...MEDICATION_TYPES)));
   const allergies = lazy(() => reconcileAllergies(context, ofType("AllergyIntolerance")));
   const problems = lazy(() => reconcileProblems(context, ofType("Condition")));

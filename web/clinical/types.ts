@@ -34,6 +34,23 @@ export interface DisplayOptions {
   nowMs?: number;
   /** Patients get everyday names for resource types and common measurements. The default is "clinician". */
   audience?: "clinician" | "patient";
+  /** Where the reader works. The banner lists that institution's record numbers first. */
+  institution?: ReaderInstitution;
+}
+
+export interface ReaderInstitution {
+  id: string;
+  /** The identifier systems of its record numbers, if it has configured any. */
+  recordNumberSystems: readonly string[];
+}
+
+export interface PatientIdentifier {
+  label: string;
+  value: string;
+  /** The ID of the institution whose record number this is. It is empty for other identifiers, and if no source issued the number. */
+  source: string;
+  /** The assigner that the identifier names, or the authority in its system if `source` does not identify the issuer. */
+  issuer: string;
 }
 
 /** A date or time, as precise as it was recorded. */
@@ -212,7 +229,7 @@ export interface Banner<R extends ChartRecord = ChartRecord> {
   /** "54 years" or "3 months". It is empty if the patient has died. */
   age: string;
   sex: string;
-  identifiers: { label: string; value: string }[];
+  identifiers: PatientIdentifier[];
   /** "died 30 November 2026", "deceased" or "". */
   deceased: string;
   /** Disagreements between the sources, such as two dates of birth. */

@@ -1,8 +1,10 @@
 // The banner says whose chart this is, and shows what a reader must know before anything else.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { distinct } from "../../clinical/elements.ts";
 import type { Banner } from "../../clinical/index.ts";
 import { t } from "../parts/language.js";
+import { short } from "../parts/names.js";
 import type { ChartSource } from "../records/source.ts";
 import type { ChartContext, PortalItem } from "./context.ts";
 import { badges, type Markup } from "./lines.ts";
@@ -14,7 +16,21 @@ const IDENTIFIERS_SHOWN = 1;
 /** A longer name would cover the chart if it stayed on the screen. */
 const STICKY_NAME_CHARS_MAX = 80;
 
-export type Identity = Pick<Banner, "name" | "otherNames" | "age" | "sex" | "identifiers" | "deceased" | "warnings"> & { born: string };
+export type Identity = Pick<Banner, "name" | "otherNames" | "age" | "sex" | "deceased" | "warnings"> & { born: string; identifiers: ShownIdentifier[] };
+
+/** What the institution's own patient lists say. `numbers` are its record numbers. */
+export type KnownIdentity = Partial<Pick<Identity, "name" | "born" | "sex"> & { numbers: string[] }>;
+
+interface ShownIdentifier {
+  label: string;
+  value: string;
+  /** The name of the institution that issued the number. It is empty for a number that no institution issued. */
+  institution: string;
+}
+
+function identifierText({ label, value, institution }: ShownIdentifier): TemplateResult {
+  return html`<bdi class="soft">${label}</bdi> <bdi>${value}</bdi>${institution ? html` (<bdi>${institution}</bdi>)` : nothing}`;
+}
 
 /** Renders the name and demographics. This part stays on the screen while a clinician scrolls. */
 export function identityBar(identity: Identity, actions: unknown = nothing, warning: unknown = nothing): TemplateResult {
@@ -23,7 +39,7 @@ export function identityBar(identity: Identity, actions: unknown = nothing, warn
   return html`<div class="person ${name.length > STICKY_NAME_CHARS_MAX ? "long" : ""}" role="region" aria-label=${t("chart.whose")}>
     <h2><bdi>${name || t("chart.nameless")}</bdi></h2>
     <p>${deceased ? html`<span class="badge critical">${deceased}</span>` : nothing}${facts.map((fact) => html`<span>${fact}</span>`)}
-      ${identifiers.slice(0, IDENTIFIERS_SHOWN).map(({ label, value }) => html`<span><bdi>${label}</bdi> <bdi>${value}</bdi></span>`)}</p>
+      ${identifiers.slice(0, IDENTIFIERS_SHOWN).map((identifier) => html`<span>${identifierText(identifier)}</span>`)}</p>
     ${actions === nothing ? nothing : html`<div class="acts">${actions}</div>`}${warning}</div>`;
 }
 
@@ -70,16 +86,16 @@ function criticalResults({ chart }: ChartContext): Markup {
     html`<span class="badge critical"><bdi>${series.title}</bdi> <bdi>${latest(series).readable}</bdi>, ${latest(series).date.day}</span> `));
 }
 
-function otherIdentity({ otherNames, identifiers }: Banner): Markup {
+function otherIdentity({ otherNames, identifiers }: Identity): Markup {
   const others = identifiers.slice(IDENTIFIERS_SHOWN);
   if (!others.length && !otherNames.length) return nothing;
   return html`<details class="identifiers"><summary>${t("chart.identifiers")}</summary><ul>
     ${otherNames.map((name) => html`<li><bdi>${name}</bdi></li>`)}
-    ${others.map(({ label, value }) => html`<li><bdi class="soft">${label}</bdi> <bdi>${value}</bdi></li>`)}</ul></details>`;
+    ${others.map((identifier) => html`<li>${identifierText(identifier)}</li>`)}</ul></details>`;
 }
 
 /** Renders the flags, allergies and implants that follow the name. */
-export function alertBar(context: ChartContext): TemplateResult {
+export function alertBar(context: ChartContext, identity = identityOf(context)): TemplateResult {
   const { banner } = context.chart;
   const { flags, devices, warnings } = banner;
   return html`<div class="alerts"><dl>
@@ -87,7 +103,7 @@ export function alertBar(context: ChartContext): TemplateResult {
       ${allergies(context)}
       ${criticalResults(context)}
       ${devices.length ? group(t("chart.devices"), devices.map((item) => chip(context, item, "info"))) : nothing}</dl>
-    ${context.audience === "clinician" ? otherIdentity(banner) : nothing}</div>`;
+    ${context.audience === "clinician" ? otherIdentity(identity) : nothing}</div>`;
 }
 
 /** Returns the key of the sentence that tells a clinician how far the consent reaches. <cs-chart-status> tells other readers. */
@@ -104,12 +120,18 @@ export function limitsBar({ source, hidesSensitive }: ChartContext): TemplateRes
 }
 
 /** Returns the identity that a chart records. What the page already knows fills its gaps. */
-export function identityOf(banner: Banner, known: Partial<Identity> = {}): Identity {
+export function identityOf(context: ChartContext, known: KnownIdentity = {}): Identity {
+  const { banner } = context.chart;
+  const ownId = context.source.institution?.id ?? "";
+  // The reader's roles or the patient's consent can hide the Patient resource that has the institution's own number.
+  const ownNumbers = banner.identifiers.some(({ source }) => source === ownId) ? [] : known.numbers ?? [];
+  const identifiers = [...ownNumbers.map((value) => ({ label: "", value, source: ownId, issuer: "" })), ...banner.identifiers]
+    .map(({ label, value, source, issuer }) => ({ label, value, institution: distinct([source && context.sourceName(source), issuer]).join(", ") }));
   return {
     ...banner,
     name: banner.name || (known.name ?? ""),
     born: banner.birthDate?.day ?? known.born ?? "",
     sex: banner.sex || (known.sex ?? ""),
-    identifiers: banner.identifiers.length ? banner.identifiers : known.identifiers ?? [],
+    identifiers: identifiers.length || !ownId ? identifiers : [{ label: "", value: short(context.source.patient), institution: "" }],
   };
 }

@@ -7,7 +7,6 @@ import "../care-plans/panel.ts";
 import "../family/chart-notice.ts";
 import { successCallout } from "../parts/callout.ts";
 import { recordedDay, t } from "../parts/language.js";
-import { short } from "../parts/names.js";
 import { Part } from "../parts/part.js";
 import "../records/chart-asking.ts";
 import { clinicianSource, SourceController, type ClinicianSource } from "../records/index.ts";
@@ -16,7 +15,7 @@ import { PURPOSES } from "../work/asking.js";
 import { idIn, remembered } from "../work/chart-source.js";
 import "../work/note.js";
 import { entitle } from "../work/patient.js";
-import type { Identity } from "./banner.ts";
+import type { KnownIdentity } from "./banner.ts";
 import type { PortalChart, PortalItem } from "./context.ts";
 import "./decision-support.ts";
 import "./emergency-banner.ts";
@@ -98,10 +97,9 @@ class ClinicianPage extends Part implements ChartPage {
   }
 
   /** Returns what the institution's own patient lists say, which is available without consent. */
-  #listed(patient: string): Partial<Identity> {
+  #listed(patient: string): KnownIdentity {
     const { name = "", born = "", sex = "", numbers = [] } = remembered(this.shift, patient) ?? {};
-    const identifiers = numbers.length ? numbers.map((value) => ({ label: "", value })) : [{ label: "", value: short(patient) }];
-    return { name, born: born && recordedDay(born), sex: sex && t(`person.sex.${sex}`), identifiers };
+    return { name, born: born && recordedDay(born), sex: sex && t(`person.sex.${sex}`), numbers };
   }
 
   /** Names the browser tab after the patient, and adds them to the shift's handover list. */

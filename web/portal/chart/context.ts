@@ -41,7 +41,7 @@ export const isSensitive = (record: SourceRecord): boolean => record.categories.
 /** Describes records for the reader of a source. */
 export function contextOf(source: ChartSource, records: readonly PortalRecord[], hidesSensitive: boolean): ChartContext {
   const audience = audienceOf(source);
-  const chart = buildChart(hidesSensitive ? records.filter((record) => !isSensitive(record)) : records, { locale: locale(), audience });
+  const chart = buildChart(hidesSensitive ? records.filter((record) => !isSensitive(record)) : records, { locale: locale(), audience, institution: source.institution });
   const suppliers = new Set(records.filter((record) => record.isPatientSupplied).map((record) => record.source));
   const nameOf = (id: string) => (suppliers.has(id) ? t("chart.patientSource") : sourceName(source.session, id));
   return { chart, source, audience, isStatic: false, hidesSensitive, sourceName: nameOf };

@@ -37,7 +37,7 @@ export async function savedPage(source: ChartSource, { title, withSensitive, bef
   const body = html`<main class="saved chart"><h1>${title}</h1>${before}
     <p>${t("download.made", { when: moment(new Date()), count: context.chart.entries.length })}
       ${t("chart.savedZone", { zone: new Intl.DateTimeFormat().resolvedOptions().timeZone })}</p>
-    ${identityBar(identityOf(context.chart.banner))}${alertBar(context)}${summary(context, null)}${allRecords(context)}${after}</main>`;
+    ${identityBar(identityOf(context))}${alertBar(context)}${summary(context, null)}${allRecords(context)}${after}</main>`;
   const heading = Object.assign(document.createElement("title"), { textContent: title }).outerHTML;
   return `<!doctype html>
 <html lang="${language()}"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">

@@ -6,7 +6,7 @@ import { language, t } from "../parts/language.js";
 import "../records/chart-status.ts";
 import { SourceElement } from "../records/source-element.ts";
 import type { ChartSource } from "../records/source.ts";
-import { alertBar, identityBar, identityOf, limitsBar, type Identity } from "./banner.ts";
+import { alertBar, identityBar, identityOf, limitsBar, type KnownIdentity } from "./banner.ts";
 import { contextOf, isSensitive, type ChartContext, type PortalItem, type PortalRecord } from "./context.ts";
 import { label, searchResults, section, summary, timeline, type Tab } from "./sections.ts";
 import { loadNames } from "./source-names.ts";
@@ -52,7 +52,7 @@ export class ChartView extends SourceElement {
   /** The default is all tabs of the reader's audience. */
   declare tabs?: Tab[];
   /** What the page knows about the patient without the chart. */
-  declare known: Partial<Identity>;
+  declare known: KnownIdentity;
   /** Records from applications, such as prescriptions. */
   declare extraRecords: PortalRecord[];
   declare additions: Additions;
@@ -81,14 +81,15 @@ export class ChartView extends SourceElement {
   }
 
   async #showNames(records: PortalRecord[]): Promise<void> {
-    if (!(await loadNames(this.source.session, records.map((record) => record.source)))) return;
+    const { session, institution } = this.source;
+    if (!(await loadNames(session, [...records.map((record) => record.source), ...(institution ? [institution.id] : [])]))) return;
     this.#context = { ...this.#context }; // Lines render again only if their context is another object.
     this.requestUpdate();
   }
 
   override render(): TemplateResult {
     const context = this.#context;
-    const identity = identityOf(context.chart.banner, this.known);
+    const identity = identityOf(context, this.known);
     const isPatient = context.audience === "patient";
     const { actions, warning, notice, side } = this.additions;
     if (this.additions.hasOnlyPanels) {
@@ -100,7 +101,7 @@ export class ChartView extends SourceElement {
     const isSelected = this.hasTabs && !this.query.trim();
     return html`<div class="chart ${context.audience}">
       ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, actions, warning)}
-      ${isPatient && this.tab !== "summary" ? nothing : alertBar(context)}${limitsBar(context)}
+      ${isPatient && this.tab !== "summary" ? nothing : alertBar(context, identity)}${limitsBar(context)}
       <cs-chart-status .source=${this.source}></cs-chart-status>${notice}
       <div class="chart-body ${side ? "has-panels" : ""}">${side ? html`<div class="side-panels">${side}</div>` : nothing}<div class="chart-records">
       <div class="toolbar">${this.hasTabs ? this.#tabs(context) : nothing}

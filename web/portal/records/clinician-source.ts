@@ -4,8 +4,9 @@
 import { Refused, isAway } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
 import { Staffroom } from "../../client/staffroom.js";
-import { type Category, parseFhir, stringifyFhir } from "../../clinical/index.ts";
+import { type Category, parseFhir, type ReaderInstitution, stringifyFhir } from "../../clinical/index.ts";
 import type { Shift } from "../shift/shift.js";
+import { type Extension, originOf } from "./origin.ts";
 import { ChartSource, type Scope, type SourceRecord, UPDATE_INTERVAL_MS, sleep } from "./source.ts";
 
 /** The response to `GET /staff/charts/PATIENT` (gateway/staff/chart_status.py). */
@@ -37,13 +38,6 @@ interface OpenedChart {
   large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
 }
 
-interface Extension {
-  url: string;
-  extension?: Extension[];
-  valueString?: string;
-  valueIdentifier?: { value?: string };
-}
-
 type Resource = SourceRecord["resource"] & {
   meta?: { lastUpdated?: string; extension?: Extension[]; tag?: { system?: string; code?: string }[] };
 };
@@ -61,13 +55,16 @@ const PAGE_RECORDS = 500;
 /** The summary needs these types, so they are loaded first. */
 const FIRST_TYPES = "AllergyIntolerance,Condition,Device,Flag,Immunization,Medication,MedicationRequest,MedicationStatement,Patient";
 const FIRST_KINDS: ReadonlySet<Category> = new Set(["allergies", "problems", "immunizations", "alerts"]);
-const ORIGIN = "urn:consilium:origin";
 const RELEASED = { system: "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", code: "N" };
 const RELEASE_ATTEMPTS = 50;
 const RELEASE_PAUSE_MS = 400;
 
 export class ClinicianSource extends ChartSource {
   readonly shift: Shift;
+  override get institution(): ReaderInstitution {
+    return { id: this.shift.institution, recordNumberSystems: this.shift.recordNumberSystems };
+  }
+
   /** Whether a record that the institution writes now counts as confirmed. */
   hasWriteBasis = true;
   /** The patient's other accounts, whose records are not in this chart. */
@@ -271,12 +268,11 @@ const nextPage = (bundle: Bundle): string => bundle.link?.find((link) => link.re
 
 /** Returns null for the Patient that the endpoint invents if the chart has none. */
 function recordOf(resource: Resource, fullUrl: string, sensitive: ReadonlySet<string>): SourceRecord | null {
-  const origin = resource.meta?.extension?.find((extension) => extension.url === ORIGIN)?.extension ?? [];
-  const recordId = origin.find((extension) => extension.url === "record")?.valueString;
+  const { recordId, author } = originOf(resource);
   if (!recordId) return null;
   return {
     resource, recordId, fullUrl,
-    source: origin.find((extension) => extension.url === "author")?.valueIdentifier?.value ?? "",
+    source: author,
     recordedMs: Date.parse(resource.meta?.lastUpdated ?? "") || 0,
     confirmed: !resource.meta?.tag?.some((tag) => tag.system === "urn:consilium:written" && tag.code === "unconfirmed"),
     isPatientSupplied: resource.meta?.tag?.some((tag) => tag.system === "urn:consilium:written" && tag.code === "patient-supplied"),

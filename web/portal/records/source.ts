@@ -2,7 +2,7 @@
 // endpoint (clinician-source.ts) or decrypt them in a worker (wallet-source.ts). Records exist only in memory.
 
 import type { Session } from "../../client/session.js";
-import { type Category, type ChartRecord, parseFhir } from "../../clinical/index.ts";
+import { type Category, type ChartRecord, parseFhir, type ReaderInstitution } from "../../clinical/index.ts";
 
 export type Reader = "clinician" | "patient" | "representative" | "relative" | "link";
 
@@ -95,6 +95,11 @@ export abstract class ChartSource {
     this.session = session;
     this.patient = patient;
     this.purpose = purpose;
+  }
+
+  /** Where the reader works, if the reader is a staff member. */
+  get institution(): ReaderInstitution | undefined {
+    return undefined;
   }
 
   /** Loads what is new or missing. It may throw, which sets `failure`. */

@@ -30,6 +30,8 @@ export class Shift {
     this.name = about.name;
     /** @type {string} */
     this.institution = about.institution;
+    /** @type {string[]} */
+    this.recordNumberSystems = about.record_number_systems ?? [];
     /** @type {number} */
     this.untilMs = about.until_ms;
   }

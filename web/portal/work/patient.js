@@ -3,6 +3,7 @@
 import { html, nothing } from "lit";
 import { recordedDay, t } from "../parts/language.js";
 import { short } from "../parts/names.js";
+import { originOf } from "../records/origin.ts";
 import { personOf, remembered } from "./chart-source.js";
 
 /** @typedef {import("./chart-source.js").Person} Person */
@@ -32,8 +33,10 @@ export async function patientOf(shift, room, id, asked = "") {
   try {
     // The clinician has not asked for the chart here, so the access log must not show a refusal.
     if (!(await room.openChart(id, purpose || "TREAT", true)).mark) return { ...listed, purpose };
-    const found = personOf(await shift.fhir.get(`Patient/${id}`, {}, purpose ? { "Purpose-Of-Use": purpose } : {}));
-    return { ...found, name: found.name || listed.name, born: found.born || listed.born, purpose };
+    const resource = await shift.fhir.get(`Patient/${id}`, {}, purpose ? { "Purpose-Of-Use": purpose } : {});
+    const found = personOf(resource);
+    const numbers = listed.numbers.length || originOf(resource).author !== shift.institution ? listed.numbers : found.numbers;
+    return { ...found, numbers, name: found.name || listed.name, born: found.born || listed.born, purpose };
   } catch (error) {
     if (error.code === "gateway.denied" || error.code === "gateway.reason_required") return { ...listed, purpose };
     throw error;

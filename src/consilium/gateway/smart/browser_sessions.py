@@ -6,7 +6,7 @@ Active keys are in the database, so that any gateway can revoke them, also after
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Annotated, Final
 
 import msgspec
@@ -54,19 +54,24 @@ class Screen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BrowserSessions:
-    """Authorises browser session keys, and revokes them when their login ends."""
+    """Authorises browser session keys, and revokes them when their login ends.
 
-    def __init__(self, institution: Session, database: Database) -> None:
+    `systems` are the institution's medical record number systems.
+    """
+
+    def __init__(self, institution: Session, database: Database, systems: Sequence[str]) -> None:
         self._institution = institution
+        self._systems = systems
         self._database = database
 
-    async def describe_login(self, grant: Grant) -> dict[str, str | int]:
+    async def describe_login(self, grant: Grant) -> dict[str, object]:
         """Return the logged-in user and the latest allowed expiry of a session key."""
         tip_ms = min(self._institution.clock_ms, await self._institution.tip_ms())
         return {
             "practitioner": grant.practitioner.hex(),
             "name": grant.name,
             "institution": self._institution.identity.hex(),
+            "record_number_systems": list(self._systems),
             "until_ms": min(grant.until_ms, tip_ms + SHIFT_MS),
         }
 

@@ -97,7 +97,7 @@ async def open_smart_server(
     apps = await asyncio.to_thread(patient_apps, server)
     session_keys = SessionKeyManager(institution, store)
     portal_tokens = TokenAskers(clients, store, session_keys, PORTAL)
-    browser_sessions = BrowserSessions(institution, database)
+    browser_sessions = BrowserSessions(institution, database, hospital.systems)
 
     async def sweep() -> None:
         for practitioner in await database.run(store.sweep):

@@ -35,7 +35,7 @@ from consilium.gateway.shared.managed_links import managed_links
 from consilium.gateway.staff.routes import ROOT, person
 from consilium.gateway.staff.search_text import SearchText, read_search_text
 from consilium.ingest.matching.search_terms import terms_of
-from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ingest.validation.patient_identifiers import normalise_system, record_number_keys
 from consilium.ledger.errors import Refused
 
 TEXT_CHARS_MAX: Final = 512
@@ -82,12 +82,12 @@ class StaffPatientSearch:
             requester = await person(request, token_resolver)
             require_scope(requester, "s", "Patient")
             typed_text = (await read_value(request, SearchRequest)).text
-            patients, is_complete = await self._search(requester, typed_text)
+            patients, is_complete = await self.search(requester, typed_text)
             return private_json_response({"patients": patients, "is_complete": is_complete})
 
         return [web.post(f"{ROOT}/patients/_search", search)]
 
-    async def _search(self, requester: FhirRequester, typed_text: str) -> tuple[list[FoundPatient], bool]:
+    async def search(self, requester: FhirRequester, typed_text: str) -> tuple[list[FoundPatient], bool]:
         """Return the matches, and whether there can be no others. Raises as `PatientDirectory.candidates`."""
         is_complete = await self._backfill.is_complete()
         exact_text = read_search_text(typed_text, whole_words=True)
@@ -172,12 +172,20 @@ class StaffPatientSearch:
         return [list(group) for group in dict.fromkeys(groups)]
 
     def _record_numbers(self, patient: Mapping[str, Any]) -> list[str]:
-        """Return a Patient's record numbers. Other identifiers, such as a passport number, stay out of the results."""
-        return [
-            text(identifier.get("value"))
-            for identifier in parts(patient.get("identifier"))
-            if record_number_keys([identifier], self._directory.systems) or record_number_keys([identifier])
-        ]
+        """Return a Patient's own record numbers, and then other institutions', each with its issuer.
+
+        Other identifiers, such as a passport number, stay out of the results.
+        """
+        own_numbers, other_numbers = [], []
+        for identifier in parts(patient.get("identifier")):
+            value = text(identifier.get("value"))
+            if record_number_keys([identifier], self._directory.systems):
+                own_numbers.append(value)
+            elif record_number_keys([identifier]):
+                authority = normalise_system(text(identifier.get("system"))).partition("/")[0]
+                assigners = [text(assigner.get("display")) for assigner in parts(identifier.get("assigner"))]
+                other_numbers.append(f"{value} ({''.join(assigners) or authority})")
+        return [*own_numbers, *other_numbers]
 
 
 def _ranked_matches(
