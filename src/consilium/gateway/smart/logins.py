@@ -14,7 +14,7 @@ import hmac
 import re
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -22,14 +22,15 @@ import structlog
 from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 
-from consilium.gateway.rest.outcomes import is_outage
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.outcomes import HttpError, is_outage, public_refusal
 from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.oauth import Login, OAuthResponse, Request
 from consilium.gateway.smart.patient_apps import PatientApps
-from consilium.gateway.smart.patients import Patients
+from consilium.gateway.smart.patients import NAME_CHARS_MAX, Matches, Patients, PatientSearch
 from consilium.gateway.smart.provider import LOGOUT, Attempt, AuthenticatedUser, Provider
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.session_keys import SessionKeyManager
@@ -45,6 +46,7 @@ PENDING_MAX: Final = 10_000
 PARAMETER_CHARS_MAX: Final = 8_192
 BROWSER_BYTES: Final = 24
 _SECONDS: Final = re.compile(r"[0-9]{1,10}")
+_NOT_FOUND: Final = "No patient has this number, name or date of birth."
 _log = structlog.get_logger("gateway")
 _FORBIDDEN: Final = set('"\\')
 
@@ -56,6 +58,8 @@ class PatientPrompt:
     application: str
     choice: str
     error_message: str = ""
+    typed_text: str = ""
+    matches: Matches = field(default_factory=Matches)
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,21 +148,33 @@ class Logins:
         return await self._prompt_for_patient(replace(pending_login, login=login))
 
     async def select_patient(
-        self, parameters: Mapping[str, str], browser_cookie: str
+        self, parameters: Mapping[str, str], browser_cookie: str, search: PatientSearch | None = None
     ) -> OAuthResponse | PatientPrompt:
-        """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
+        """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error.
+
+        An id or a complete record number selects its patient. Other text is searched, and the user then chooses.
+        """
         pending_login = await self._take_pending(parameters.get("choice", ""), browser_cookie)
         if pending_login.login is None:
             raise InvalidRequestError("The user has not logged in yet.")
+        typed_text = parameters.get("patient", "").strip()
         try:
-            patient = await self._patients.find(parameters.get("patient", ""))
+            patient = await self._patients.find(typed_text)
         except Refused as refusal:
             return await self._access_denied_response(pending_login.parameters, refusal)
-        if patient is None:
-            return await self._prompt_for_patient(
-                pending_login, "No patient has this number, or more than one patient has it."
-            )
-        return await self._issue_code(pending_login, replace(pending_login.login, patient=patient))
+        if patient is not None:
+            return await self._issue_code(pending_login, replace(pending_login.login, patient=patient))
+        prompt = await self._prompt_for_patient(pending_login)
+        if search is None or not 0 < len(typed_text) <= NAME_CHARS_MAX:
+            return replace(prompt, error_message=_NOT_FOUND)
+        prompt, login = replace(prompt, typed_text=typed_text), pending_login.login
+        try:
+            session = await self._session_keys.session(login.practitioner)
+            matches = await search(FhirRequester(session, name=login.name, client=PORTAL), typed_text)
+        except Refused as refusal:
+            remedy = (isinstance(refusal, HttpError) and refusal.remedy) or refusal.entry.remedy
+            return replace(prompt, error_message=f"{public_refusal(refusal).words} {remedy}")
+        return replace(prompt, matches=matches, error_message="" if matches.patients else _NOT_FOUND)
 
     async def handle_logout(self, token: str) -> None:
         """Handle a back-channel logout by revoking the user's tokens and session.
@@ -275,13 +291,13 @@ class Logins:
         error_response: OAuthResponse = self._server.handle_error_response(request, error)
         return error_response
 
-    async def _prompt_for_patient(self, pending_login: _Pending, error_message: str = "") -> PatientPrompt:
+    async def _prompt_for_patient(self, pending_login: _Pending) -> PatientPrompt:
         grant, choice_token = (
             await self._consent_grant(pending_login.parameters),
             secrets.token_urlsafe(BROWSER_BYTES),
         )
         await self._store(choice_token, pending_login)
-        return PatientPrompt(grant.request.client.client.name, choice_token, error_message)
+        return PatientPrompt(grant.request.client.client.name, choice_token)
 
     async def _issue_code(self, pending_login: _Pending, login: Login) -> OAuthResponse:
         grant = await self._consent_grant(pending_login.parameters)

@@ -16,6 +16,9 @@ from typing import Final
 
 from aiohttp import web
 
+from consilium.gateway.smart.logins import PatientPrompt
+from consilium.gateway.smart.patients import NAME_CHARS_MAX
+
 STYLE: Final = """
 :root{color-scheme:light dark;--ink:#1a2b33;--paper:#fff;--ground:#eef3f4;--line:#9fb1b8;--act:#0b6070;--on:#fff}
 @media(prefers-color-scheme:dark){:root{--ink:#e6eef0;--paper:#18242a;--ground:#0e171b;--line:#5b6f77;--act:#7fd0de;
@@ -31,6 +34,10 @@ input,select{width:100%;min-height:2.75rem;margin-bottom:1.25rem;padding:.5rem .
 background:var(--paper);border:1px solid var(--line);border-radius:.375rem}
 button{min-height:2.75rem;padding:.5rem 1.25rem;font:inherit;font-weight:600;color:var(--on);background:var(--act);
 border:0;border-radius:.375rem;cursor:pointer}
+h2{margin:1.5rem 0 .5rem;font-size:1.125rem}
+.match{display:block;width:100%;margin-bottom:.5rem;text-align:start;overflow-wrap:anywhere;color:inherit;
+background:var(--paper);border:1px solid var(--line)}
+.match small{display:block;font-weight:400}
 :focus-visible{outline:3px solid var(--act);outline-offset:2px}
 .wrong{padding-left:.75rem;border-left:4px solid #c2410c}
 """
@@ -60,17 +67,31 @@ def failed(sentence: str, remedy: str = "", status: int = 400) -> web.Response:
     return page("You could not be logged in", paragraphs_html, status)
 
 
-def patient_selection_page(application_name: str, choice_token: str, error_message: str = "") -> web.Response:
-    """Return the patient selection page."""
-    error_html = f'<p class="wrong" role="alert">{escape(error_message)}</p>' if error_message else ""
+def patient_selection_page(prompt: PatientPrompt) -> web.Response:
+    """Return the patient selection page, with the matches of the previous search."""
+    form_start = (
+        '<form method="post" action="patient">'
+        f'<input type="hidden" name="choice" value="{escape(prompt.choice)}">'
+    )
+    error_html = (
+        f'<p class="wrong" role="alert">{escape(prompt.error_message)}</p>' if prompt.error_message else ""
+    )
+    buttons_html = "".join(
+        f'<button class="match" name="patient" value="{escape(match.id)}"><bdi>{escape(match.name)}</bdi>'
+        f"<small>{escape(match.details)}</small></button>"
+        for match in prompt.matches.patients
+    )
+    matches_html = f"{form_start}<h2>Choose the patient</h2>{buttons_html}</form>" if buttons_html else ""
+    if not prompt.matches.is_complete:
+        matches_html += "<p>Other patients may match too. Add a date of birth or a record number.</p>"
     return page(
         "Which patient?",
-        f"<p>{escape(application_name)} opens the chart of one patient.</p>{error_html}"
-        f'<form method="post" action="patient"><input type="hidden" name="choice" value="{escape(choice_token)}">'
-        '<label for="patient">Patient’s id or record number</label>'
-        '<input id="patient" name="patient" required autofocus autocomplete="off" spellcheck="false" maxlength="512">'
-        "<button>Open the chart</button></form>",
-        400 if error_message else 200,
+        f"<p>{escape(prompt.application)} opens the chart of one patient.</p>{error_html}{form_start}"
+        '<label for="patient">Name, date of birth, record number or ID</label>'
+        f'<input id="patient" name="patient" value="{escape(prompt.typed_text)}" required autofocus '
+        f'autocomplete="off" spellcheck="false" maxlength="{NAME_CHARS_MAX}">'
+        f"<button>Find the patient</button></form>{matches_html}",
+        400 if prompt.error_message else 200,
     )
 
 

@@ -3,14 +3,34 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, NamedTuple
 
 from consilium.client.session import Session
 from consilium.contracts.people import identity
 from consilium.gateway.bulk.wards.members import KnownPatients, members
+from consilium.gateway.core.requester import FhirRequester
 
 NAME_CHARS_MAX: Final = 512
+
+
+class Match(NamedTuple):
+    """A patient whom a search offers. `details` distinguish people of the same name."""
+
+    id: str
+    name: str
+    details: str
+
+
+class Matches(NamedTuple):
+    """The result of a search, and whether there can be no other matches."""
+
+    patients: tuple[Match, ...] = ()
+    is_complete: bool = True
+
+
+PatientSearch = Callable[[FhirRequester, str], Awaitable[Matches]]
+"""A function that finds patients by what a staff member has typed."""
 
 
 class Patients:

@@ -20,6 +20,7 @@ from consilium.gateway.smart import demo, pages
 from consilium.gateway.smart.error_descriptions import sanitise_description, sentence_of
 from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, PatientPrompt
 from consilium.gateway.smart.oauth import OAuthResponse
+from consilium.gateway.smart.patients import PatientSearch
 from consilium.gateway.smart.routes.http_adapters import (
     Handler,
     form_parameters,
@@ -34,6 +35,7 @@ from consilium.runtime.rate_limit import RateLimiter
 LOGINS_PER_MINUTE_MAX: Final = 600
 """The rate limit per IP address. It is high because a whole hospital may share one proxy."""
 COOKIE: Final = "consilium-login"
+PATIENT_SEARCH: Final = web.AppKey[PatientSearch]("patient search")
 
 
 def routes(server: Server, logins: Logins, *, is_demo: bool, network: str = "") -> list[web.RouteDef]:
@@ -95,7 +97,8 @@ class _Browsers:
 
     async def patient(self, request: web.Request) -> web.Response:
         form = await form_parameters(request)
-        return _step_response(await self._logins.select_patient(form, browser_cookie(request)))
+        search = request.app.get(PATIENT_SEARCH)
+        return _step_response(await self._logins.select_patient(form, browser_cookie(request), search))
 
     async def logout(self, request: web.Request) -> web.Response:
         """Handle the identity provider's back-channel logout request (`backchannel_logout_uri`)."""
@@ -134,7 +137,7 @@ def browser_cookie(request: web.Request) -> str:
 
 def _step_response(next_step: OAuthResponse | PatientPrompt) -> web.Response:
     if isinstance(next_step, PatientPrompt):
-        return pages.patient_selection_page(next_step.application, next_step.choice, next_step.error_message)
+        return pages.patient_selection_page(next_step)
     return to_http_response(next_step)
 
 
