@@ -24,6 +24,7 @@ from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.table import Table
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
+from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.payloads import Prepared
@@ -190,7 +191,7 @@ class ImportDriver:
         contents: Mapping[bytes, bytes | None],
     ) -> DeduplicationResult:
         fingerprinter, run = Fingerprinter(self._session.wallet.root, job.patient), job.run
-        return RecordDeduplicator(fingerprinter, index, run.seed if run else b"", contents).sort(
+        changes = RecordDeduplicator(fingerprinter, index, run.seed if run else b"", contents).sort(
             prepared.payloads,
             job.bundle.entries,
             run.deletions if run else (),
@@ -198,6 +199,8 @@ class ImportDriver:
             recorded_ids=run.recorded if run else (),
             lost_ids=lost_ids,
         )
+        drop_returning(changes, index)
+        return changes
 
     async def _withdraw(self, journal: ChartJournal, patient: bytes, deletions: Sequence[Deletion]) -> None:
         """Withdraw resources from another patient's chart, whose wallet may not be available."""

@@ -1615,6 +1615,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The record has already been moved to a different destination.",
             "Move the record that replaced it, which the message names.",
         ),
+        "records.names_wrong_patient": _entry(
+            "The record's text names the patient from whose chart it would be moved.",
+            "Correct the text first, or withdraw the record and enter it again for the right patient.",
+        ),
         "records.not_a_patient": _entry(
             "The identity is not a patient.",
             "Name the patient's identity.",

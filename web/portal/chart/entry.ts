@@ -104,10 +104,13 @@ function related(context: ChartContext, entry: PortalEntry): Markup {
 export function entryDetails(context: ChartContext, entry: PortalEntry, withResults: boolean): TemplateResult {
   const { isFhir, link } = entry.record;
   const source = context.source as ClinicianSource;
-  const isEditable = source.reader === "clinician" && !source.rolePurpose && entry.source === source.shift.institution && !link && !entry.voided;
+  const isForStaff = source.reader === "clinician" && !source.rolePurpose && !link && !entry.voided;
+  const isEditable = isForStaff && entry.source === source.shift.institution;
+  const mayBeMisfiled = isForStaff && entry.type !== "Patient" && !entry.record.isPatientSupplied;
   return html`${withResults ? resultTable(entry) : nothing}${attachments(context, entry)}${entryFacts(entry)}${related(context, entry)}
     ${isFhir ? html`<cs-source .entry=${entry}></cs-source>` : nothing}
     ${isEditable ? html`<p class="erase"><a href="#/correct/${source.patient}/${entry.recordId}">${t("chart.edit")}</a></p>` : nothing}
+    ${mayBeMisfiled ? html`<p class="erase"><a href="#/move/${source.patient}/${entry.recordId}">${t("chart.move")}</a></p>` : nothing}
     ${context.audience === "patient" && context.source.reader !== "relative" && !link ? html`<p class="erase">
       ${entry.record.isPatientSupplied ? nothing : html`<a href="#/corrections/${entry.recordId}">${t("chart.correct")}</a> · `}
       <a href="#/erase/${entry.recordId}">${t("records.erase")}</a></p>

@@ -21,5 +21,6 @@ export const pages = [
   { name: "note", element: "cs-note", load: () => import("./note.js"), group: "patients", isHidden: true, replacement },
   { name: "glass", element: "cs-glass", load: () => import("./glass.js"), group: "patients", isHidden: true, replacement },
   { name: "correct", element: "cs-record-editor", load: () => import("../corrections/record-editor.ts"), group: "patients", isHidden: true, replacement },
+  { name: "move", element: "cs-record-mover", load: () => import("../corrections/record-mover.ts"), group: "patients", isHidden: true, replacement },
   ...consolePages,
 ];

@@ -134,7 +134,7 @@ def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[s
         if may_claim_profile and len(roles) - roles.count("1") == 1:
             profile_name = f"IHE.BasicAudit.{'Patient' if '1' in roles else ''}{pattern.profile}"
             split_event["meta"] = {"profile": [PROFILES + profile_name]}
-        if reason := facts.reasons.get(patient_in(split_event) or b""):
+        if reason := (facts.reasons | facts.change_reasons).get(patient_in(split_event) or b""):
             split_event["purposeOfEvent"] = [{"text": reason}]
         yield split_event
 

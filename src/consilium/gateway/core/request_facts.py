@@ -33,6 +33,8 @@ class RequestFacts:
     """The charts that were opened, and whether each had general records."""
     reasons: dict[bytes, str] = field(default_factory=dict)
     """The stated reason for each chart that was opened without a treatment relationship."""
+    change_reasons: dict[bytes, str] = field(default_factory=dict)
+    """The stated reason for a change to each chart. Only the institution's audit log gets it."""
     assigned_roles: dict[bytes, list[str]] = field(default_factory=dict)
     """The new roles of each staff member whom an administrator has added or changed."""
 
@@ -104,6 +106,12 @@ def report_reason(patient: bytes, reason: str) -> None:
     """Report the reason that the requester has stated for opening a patient's chart."""
     if (facts := _current_facts.get()) is not None:
         facts.reasons[patient] = reason
+
+
+def report_change_reason(patient: bytes, reason: str) -> None:
+    """Report the reason that the requester has stated for changing a patient's chart."""
+    if (facts := _current_facts.get()) is not None:
+        facts.change_reasons[patient] = reason
 
 
 def report_roles(practitioner: bytes, roles: Iterable[str]) -> None:

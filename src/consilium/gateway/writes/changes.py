@@ -24,6 +24,7 @@ from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.shared.locks import LOCK_TIMEOUT_S
 from consilium.gateway.writes.errors import CONFLICT, INVALID, as_http_error
+from consilium.gateway.writes.misfiled import misfiled_names
 from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.gateway.writes.planning import WritePlanner
 from consilium.gateway.writes.requests import WriteRequest, WriteResult
@@ -152,6 +153,9 @@ class ResourceWriter:
         early_outcome = (
             finish() if size_of(steps) < LIGHT_BYTES and all(map(_is_plain_create, steps)) else None
         )
+        if any(step.request.right_patient for step in steps):
+            # A crash must not separate a staff member's move from the names that keep the record from returning.
+            early_outcome = await compute(finish, size_of(steps))
         if changes:
             companion = early_outcome and Companion(self._pending_writes.store.save, early_outcome[0])
             accepted_batch = await self._enqueue(requester, batch_key, changes, companion)
@@ -271,6 +275,8 @@ class _Effects:
                 empty_resource,
                 deleted=True,
             )
+            if step.request.right_patient is not None:
+                self.names += misfiled_names(previous_version.entry, step.record.hex(), self._now_ms)
         patient = step.patient if step.record or previous_version is None else previous_version.patient
         if patient is None or step.request.method == "DELETE":
             return version
@@ -355,7 +361,7 @@ def _changes(
         yield Change(
             f"{sender_base(requester.sender)}/{step.kind}/{previous_version.entry.id}",
             None,
-            is_error=step.moves,
+            is_error=step.moves or step.request.right_patient is not None,
             condition=Condition(record=previous_version.entry.record),
             patient=f"Patient/{previous_version.patient.hex()}",
         )
@@ -366,7 +372,9 @@ def _changes(
             if replaced_record_id or step.own_id
             else None
         )
-        needs_explicit_patient = step.is_shared and (bool(replaced_record_id) or not has_subject)
+        needs_explicit_patient = step.is_shared and (
+            step.moves or bool(replaced_record_id) or not has_subject
+        )
         patient_reference = (
             f"Patient/{step.patient.hex()}" if needs_explicit_patient and step.patient is not None else ""
         )

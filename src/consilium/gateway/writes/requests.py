@@ -34,6 +34,7 @@ class WriteRequest:
         keeps_urn: Whether a created resource is recorded under its `urn:` full URL. If it is not, a later request
             that reuses the URN or the resource's id cannot be mistaken for a new version.
         returns_resource: Whether the response may need the resource. If not, the result may have only its version.
+        right_patient: The account to which staff move the misfiled resource, or None for any other write.
     """
 
     method: str
@@ -50,6 +51,7 @@ class WriteRequest:
     bundle_profiles: tuple[str, ...] = ()
     keeps_urn: bool = True
     returns_resource: bool = True
+    right_patient: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)

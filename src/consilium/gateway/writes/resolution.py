@@ -205,7 +205,7 @@ class ReferenceResolver:
 
         def stored_reference(reference_text: str) -> str | None:
             target = _final(step.targets.get(reference_text))
-            if target is None:
+            if target is None or not (target.id or target.kind == "Patient"):
                 return None
             is_recorded_now = isinstance(target, Step) and bool(target.record)
             if not target.address or (target.kind == "Patient" and not is_recorded_now):

@@ -15,6 +15,7 @@ from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
+from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.search.routes import PATIENT_FINDER
@@ -42,6 +43,7 @@ async def desk(tmp_path):
         parts = (
             exchange.routes(tokens),
             StaffPatientSearch(exchange.directory, IndexBackfill(journal, north), gate, north).routes(tokens),
+            RecordMoves(exchange, writes, north).routes(tokens),
             matching.routes(dependencies, no_institutions, exchange.directory.describe),
             routes.routes(tokens, ids, exchange.writer),
         )

@@ -3,6 +3,7 @@
 export default {
   "chart.patientSource": "Patient oder Vertretung",
   "chart.correct": "Berichtigung beantragen",
+  "chart.move": "Falsche Person?",
   "chart.edit": "Berichtigen oder zurückziehen",
   "chart.whose": "Angaben zur Person",
   "chart.nameless": "Name unbekannt",

@@ -3,6 +3,7 @@
 export default {
   "chart.patientSource": "Patient or representative",
   "chart.correct": "Ask for a correction",
+  "chart.move": "Wrong patient?",
   "chart.edit": "Correct or withdraw",
   "chart.whose": "Patient details",
   "chart.nameless": "Name unknown",

@@ -188,5 +188,6 @@ export default {
   "handover.given.confirmed": { one: "Eine Person an {name}, {when}. Bestätigt {seen}.", other: "{count} Personen an {name}, {when}. Bestätigt {seen}." },
   "handover.gone": "jemand, der nicht mehr hier ist",
   "handover.waits": { one: "Jemand wird Ihnen übergeben. Lesen und bestätigen", other: "{count} Personen werden Ihnen übergeben. Lesen und bestätigen" },
+  "move.title": "Eintrag in die richtige Akte verschieben",
   "correct.title": "Eintrag berichtigen",
 };

@@ -188,5 +188,6 @@ export default {
   "handover.given.confirmed": { one: "One patient to {name}, {when}. Confirmed {seen}.", other: "{count} patients to {name}, {when}. Confirmed {seen}." },
   "handover.gone": "a former colleague",
   "handover.waits": { one: "A patient is handed over to you. Read and confirm", other: "{count} patients are handed over to you. Read and confirm" },
+  "move.title": "Move the record to the right patient",
   "correct.title": "Correct the record",
 };

@@ -1,0 +1,1 @@
+"""Let staff move misfiled records to the right patient."""

@@ -1,0 +1,173 @@
+"""Staff move misfiled records to the right patient, over HTTP and through the real queue."""
+
+import asyncio
+import json
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.records import general_compartment
+from consilium.contracts.records.records import RECORDS
+from consilium.gateway.charts.assembly import ORIGIN
+from consilium.gateway.mllp.frames import Frame
+from consilium.gateway.mllp.handler import MessageHandler
+from consilium.gateway.mllp.message_store import ActiveRecordStore
+from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.ingest.queue.pipeline import background_recording
+from consilium.ingest.review.items import PARTLY_CONVERTED
+from consilium.ingest.review.store import items_of
+from tests.unit.gateway.writes.desk import RECORDED_WITHIN_S, entry, person, pulse
+
+pytestmark = pytest.mark.integration
+
+
+async def staff(desk, method, path, body=None, status=200):
+    endpoint = replace(desk.endpoint, url=desk.endpoint.url.removesuffix("/fhir"))
+    response, raw = await endpoint.ask(method, f"staff/moves/{path}", {}, body and json.dumps(body).encode())
+    assert response.status == status, raw
+    return json.loads(raw)
+
+
+async def move(desk, wrong, right, records, status=200):
+    body = {"records": records, "to": right, "reason": "The tube had the wrong label."}
+    return await staff(desk, "POST", wrong, body, status)
+
+
+def record_of(resource):
+    (origin,) = (extension for extension in resource["meta"]["extension"] if extension["url"] == ORIGIN)
+    return next(part["valueString"] for part in origin["extension"] if part["url"] == "record")
+
+
+async def chart(desk, patient, resource_type):
+    bundle = await desk.endpoint.get(f"{resource_type}?patient={patient}")
+    return [found["resource"] for found in bundle.get("entry", ()) if found["search"]["mode"] == "match"]
+
+
+async def two_patients(desk):
+    await desk.put(person("wrong", "70115", "Udall"))
+    await desk.put(person("right", "70116", "Voss", "1990-07-01"))
+    return await desk.chart_id("Patient", "wrong"), await desk.chart_id("Patient", "right")
+
+
+async def test_a_report_moves_with_its_results_and_nothing_of_the_wrong_patient(desk):
+    wrong, right = await two_patients(desk)
+    subject = {"reference": "Patient/wrong", "display": "Nora Udall"}
+    visit = {"resourceType": "Encounter", "id": "visit", "status": "finished", "class": {"code": "AMB"}}
+    hiv = {"coding": [{"system": "http://snomed.info/sct", "code": "86406008"}]}
+    order = {"resourceType": "ServiceRequest", "id": "order", "status": "active", "intent": "order"}
+    narrative = {"status": "generated", "div": '<div xmlns="http://www.w3.org/1999/xhtml">Nora Udall</div>'}
+    result = pulse(subject, id="result", text=narrative, encounter={"reference": "Encounter/visit"})
+    result |= {
+        "basedOn": [{"reference": "ServiceRequest/order"}],
+        "performer": [{"reference": "Practitioner/lee"}],
+    }
+    report = {"resourceType": "DiagnosticReport", "id": "report", "status": "final", "code": result["code"]}
+    resources = [
+        {"resourceType": "Practitioner", "id": "lee", "name": [{"family": "Lee"}]},
+        visit | {"subject": subject},
+        order | {"subject": subject, "reasonCode": [hiv]},
+        result,
+        report | {"subject": subject, "result": [{"reference": "Observation/result"}]},
+    ]
+    entries = [entry("PUT", f"{part['resourceType']}/{part['id']}", part) for part in resources]
+    await desk.bundle("transaction", *entries)
+    await desk.record()
+    desk.log_in("portal")
+    (old_result,), (old_report,) = [
+        await chart(desk, wrong, kind) for kind in ("Observation", "DiagnosticReport")
+    ]
+    records = [record_of(old_report), record_of(old_result)]
+    assert await staff(desk, "GET", f"{wrong}/{records[0]}") == {"related": records[1:]}
+
+    # The queue's commit has everything, so a crash before the gateway's own commit loses nothing.
+    with mock.patch.object(desk.writes, "save", side_effect=AssertionError):
+        assert await move(desk, wrong, right, records) == {"withdrawn": []}
+    assert await chart(desk, wrong, "Observation") == []
+    assert await move(desk, wrong, right, records) == {"withdrawn": []}
+    await desk.record()
+    assert await move(desk, wrong, right, records) == {"withdrawn": []}
+    await move(desk, wrong, desk.who, records, 403)
+
+    assert await chart(desk, wrong, "Observation") == await chart(desk, wrong, "DiagnosticReport") == []
+    assert len(await chart(desk, wrong, "Encounter")) == 1
+    (new_result,), (new_report,) = [
+        await chart(desk, right, kind) for kind in ("Observation", "DiagnosticReport")
+    ]
+    assert new_report["result"] == [{"reference": f"Observation/{new_result['id']}"}]
+    assert (await desk.endpoint.get(new_result["performer"][0]["reference"]))["name"] == [{"family": "Lee"}]
+    assert new_result.keys().isdisjoint({"text", "encounter", "basedOn"})
+    for detail in ("Udall", wrong, *records):
+        assert detail not in json.dumps([new_result, new_report])
+    north = desk.care.north
+    new_record = await north.state(RECORDS, bytes.fromhex(record_of(new_result)))
+    assert new_record.compartment != (await general_compartment(north, bytes.fromhex(right)))[0]
+    assert [label["code"] for label in new_result["meta"]["security"]] == ["HIV"]
+    lines = {line.record.hex(): line for line in await records_of(north.rpc, bytes.fromhex(wrong))}
+    assert all(lines[record].later for record in records)  # The ledger announces this as a correction.
+
+    desk.log_in("source")
+    await desk.bundle("transaction", *entries, entry("POST", "Observation", pulse(subject, 99)))
+    await desk.record()
+    assert [found["valueInteger"] for found in await chart(desk, wrong, "Observation")] == [99]
+    assert [found["valueInteger"] for found in await chart(desk, right, "Observation")] == [61]
+
+
+async def test_a_repeated_create_stays_out_and_a_text_with_the_wrong_name_is_refused(desk):
+    wrong, right = await two_patients(desk)
+    created = pulse("Patient/wrong")
+    for resource in (created, pulse("Patient/wrong", 70, note=[{"text": "Mrs Nora Udall was anxious."}])):
+        await desk.send("POST", "Observation", resource, 201)
+    await desk.record()
+    records = {found["valueInteger"]: record_of(found) for found in await chart(desk, wrong, "Observation")}
+    assert "records.names_wrong_patient" in str(await move(desk, wrong, right, [records[70]], 422))
+    await move(desk, wrong, wrong, [records[61]], 400)
+    await move(desk, wrong, right, [record_of(await desk.endpoint.get("Patient/wrong"))], 400)
+    await move(desk, wrong, right, ["0" * 32], 409)
+    await move(desk, wrong, right, [records[61]])
+    await desk.record()
+    _, outcome = await desk.send("POST", "Observation", created, 200)
+    assert "staff have moved it" in str(outcome)
+    assert [found["valueInteger"] for found in await chart(desk, wrong, "Observation")] == [70]
+
+
+async def test_a_message_moves_as_a_whole_and_its_feed_cannot_bring_it_back(desk):
+    database = desk.writes.store.database
+    handler = MessageHandler(
+        desk.road, RecordIds(bytes(32)), ActiveRecordStore(database), desk.writes.clock_ms, lambda claim: None
+    )
+
+    async def send(minute, status="F", value="6.1"):
+        time = f"2025010210{minute}00+0000"
+        segments = [
+            f"MSH|^~\\&|LAB|KH|HIS|KH|{time}||ORU^R01|M{minute}|P|2.5.1",
+            "PID|1||70115^^^KH&2.999.7.2&ISO^MR||Udall^Nora||19610412|F",
+            f"OBR|1||L77|24326-1^Electrolytes^LN|||20250102080000+0000{'|' * 15}{time}|||{status}",
+            f"OBX|1|NM|2823-3^Potassium^LN||{value}|mmol/L|||||{status}",
+            f"OBX|2|NM|2951-2^Sodium^LN||140|mmol/L|||||{status}",
+        ]
+        with mock.patch.object(desk.road, "take", wraps=desk.road.take) as take:
+            answer = await handler.answer(Frame("\r".join(segments).encode()))
+        assert b"MSA|AA|" in answer, answer
+        async with background_recording(desk.road), asyncio.timeout(RECORDED_WITHIN_S):
+            assert (await desk.road.settled(take.call_args.args[0].key)).code == ""
+        await desk.record()
+
+    wrong, right = await two_patients(desk)
+    await send("00")
+    potassium = record_of((await chart(desk, wrong, "Observation"))[0])
+    (original,) = map(record_of, await chart(desk, wrong, "DocumentReference"))
+    related = (await staff(desk, "GET", f"{wrong}/{potassium}"))["related"]
+    assert await move(desk, wrong, right, [potassium, *related]) == {"withdrawn": [original]}
+    await desk.record()
+    assert len(await chart(desk, right, "Observation")) == 2
+    assert await chart(desk, right, "DocumentReference") == []
+
+    for minute, status, value in (("05", "F", "6.1"), ("10", "C", "5.9")):
+        await send(minute, status, value)
+        for resource_type in ("Observation", "DiagnosticReport", "DocumentReference"):
+            assert await chart(desk, wrong, resource_type) == [], (minute, resource_type)
+    with database.read() as transaction:
+        notices = items_of(transaction, bytes.fromhex(wrong), PARTLY_CONVERTED)
+    assert ["has been moved" in str(notice.description) for notice in notices] == [True, True]
