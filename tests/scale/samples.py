@@ -107,6 +107,7 @@ GETS: Final = {
         /fhir/Observation/{observation}/_history /fhir/Observation/{observation}/_history/1
         /fhir/DocumentReference/{document} /fhir/DocumentReference/summary-{patient}
         /fhir/DocumentReference/$docref?patient={patient}
+        /staff/moves/{patient}/{observation}
         /fhir/Provenance/{provenance}/$receipt /fhir/Practitioner/{doctor} /fhir/Binary/{order}
         /fhir/PlanDefinition/hypertension/$apply?subject={patient} /cds-services/overdue/Group/fuzzed
         /fhir/Group/fuzzed /fhir/Group/fuzzed/$members /fhir/Group/fuzzed/$everything
@@ -146,6 +147,8 @@ GETS: Final = {
 
 POSTS: Final = (
     ("doctor", "/apps/messages/threads/search", {"patient": "{system}|{number}"}),
+    ("doctor", "/apps/recovery/matches", {"given": "Maria", "family": "Alvarez", "born": "1968-04-12"}),
+    ("doctor", "/apps/recovery/details", {"patient": "{patient}"}),
     ("doctor", "/apps/recovery/search", {"number": "{number}", "born": "1968-04-12"}),
     ("doctor", "/apps/prescription/refills", {"patient": "{patient}", "order": "MedicationRequest/{order}"}),
     ("doctor", "/apps/audit/patient-names", {"patients": ["{patient}"]}),

@@ -522,6 +522,29 @@ async def delete(hospital, actor, patient):
     return accepted(await actor.http.delete(f"/fhir/Condition/{record_id}")).status == 204
 
 
+@attempt("Move a misfiled record")
+async def move_record(hospital, actor, patient):
+    record_id = await recent_diagnosis(hospital, actor, patient, "snomed|44054006|Type 2 diabetes")
+    right_patient = hospital.patients["minor" if patient is hospital.patients["ordinary"] else "ordinary"]
+    move = {"records": [record_id], "to": right_patient.id, "reason": "The wrong chart was open."}
+    return accepted(await actor.http.post(f"/staff/moves/{patient.id}", move))
+
+
+@attempt("See the patient as a likely match at registration")
+async def see_match(hospital, actor, patient):
+    year = datetime.now(UTC).year - (15 if patient is hospital.patients["minor"] else 40)
+    details = {"given": "Ada", "family": "Table", "born": f"{year}-01-01"}
+    return patient.id in accepted(await actor.http.post("/apps/recovery/matches", details)).text
+
+
+@attempt("Correct the patient's details")
+async def correct_details(hospital, actor, patient):
+    stored = accepted(await actor.http.post("/apps/recovery/details", {"patient": patient.id})).json
+    correction = {name: stored[name] for name in ("version", "family", "born")}
+    correction |= {"patient": patient.id, "given": "Ada", "phone": "555-0142"}
+    return "555-0142" in accepted(await actor.http.post("/apps/recovery/corrections", correction)).text
+
+
 @attempt("Appoint a delegate")
 async def appoint(hospital, actor, patient):
     session, delegate = actor.session, hospital.wallets["colleague"].identity
