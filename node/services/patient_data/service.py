@@ -147,13 +147,17 @@ class PatientDataService:
         if part == "conditions":
             items = self._conditions(patient, selector)
             return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), False)
+        from consilium.database import staff_merges
         from consilium.node.services.patient_index import directory, tag_table
 
         database = self._database()
         for schema in (directory.SCHEMA, tag_table.SCHEMA, *plugins.schemas()):
             database.prepare(schema)
         with database.read() as transaction:
-            if part == "data":
+            if part == "merges":
+                merged_accounts = staff_merges.other_accounts(transaction, patient)[after:]
+                items, has_more = _page_of(map(msgspec.json.encode, merged_accounts), None)
+            elif part == "data":
                 data_items = islice(_data(transaction, patient), after, None)
                 items, has_more = _page_of(map(msgspec.json.encode, data_items), None)
             else:
@@ -383,7 +387,7 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
-    from consilium.database import care_plans, care_relationships, chart_entries
+    from consilium.database import care_plans, care_relationships, chart_entries, staff_merges
     from consilium.ingest.review import correction_requests
     from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
@@ -405,6 +409,8 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("care_plans", section, json_value(value))
     for section, value in care_relationships.export(transaction, patient):
         yield DataItem("care", section, json_value(value))
+    for merged_account in staff_merges.other_accounts(transaction, patient):
+        yield DataItem("merges", "accounts", json_value(merged_account))
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
             yield DataItem(application, section, json_value(value))

@@ -3,6 +3,7 @@
     if await deaths.has_died(context.session, context.database, [patient]): ...
 
 A death counts if the ledger's attestations are in effect, or if a current Patient record of the institution reports it.
+A death in one account counts for the accounts that staff have merged with it.
 The answer only suspends the institution's own work, so a correction restores that work. Consents and keys follow the
 ledger alone. Importing this module does not import SQLAlchemy.
 """
@@ -32,10 +33,19 @@ async def stages(
     Without a database, as in a command on another machine, only the ledger counts. Raises Refused `rpc.*` or
     `database.*`.
     """
-    stages_by_patient = await reported_deaths(session, patients)
-    if database is not None and patients:
-        for patient in await database.query(_recorded_among, database, patients):
-            stages_by_patient[patient] = "deceased"
+    if database is None or not patients:
+        return await reported_deaths(session, patients)
+    accounts_by_patient, recorded_accounts = await database.query(_accounts_and_deaths, database, patients)
+    all_accounts = [account for accounts in accounts_by_patient.values() for account in accounts]
+    stages_by_account = await reported_deaths(session, list(dict.fromkeys(all_accounts)))
+    for account in recorded_accounts:
+        stages_by_account[account] = "deceased"
+    stages_by_patient: dict[bytes, Stage] = {}
+    for patient, accounts in accounts_by_patient.items():
+        if known_stages := [
+            stages_by_account[account] for account in accounts if account in stages_by_account
+        ]:
+            stages_by_patient[patient] = "deceased" if "deceased" in known_stages else known_stages[0]
     return stages_by_patient
 
 
@@ -51,15 +61,25 @@ async def has_died(
 
 def has_died_in_call(transaction: DatabaseTransaction, request: PatientRequest) -> bool:
     """Return `has_died` for a patient's call, which brings the ledger's answer with it. This blocks."""
-    from consilium.database import recorded_deaths
+    from consilium.database import recorded_deaths, staff_merges
 
     is_attested = request.death_ms is not None and request.death_ms <= request.time_ms
-    return is_attested or bool(recorded_deaths.among(transaction, [request.patient]))
+    accounts = staff_merges.patient_of(transaction, request.patient).accounts
+    return is_attested or bool(recorded_deaths.among(transaction, accounts))
 
 
-def _recorded_among(database: Database, patients: Collection[bytes]) -> set[bytes]:
-    from consilium.database import recorded_deaths
+def _accounts_and_deaths(
+    database: Database, patients: Collection[bytes]
+) -> tuple[dict[bytes, tuple[bytes, ...]], set[bytes]]:
+    """Return each patient's merged accounts, and those of all the accounts that have a recorded death."""
+    from consilium.database import recorded_deaths, staff_merges
 
     database.prepare(recorded_deaths.SCHEMA)
     with database.read() as transaction:
-        return recorded_deaths.among(transaction, patients)
+        merged_patients = staff_merges.patients_among(transaction, patients)
+        accounts_by_patient = {
+            patient: merged_patients[patient].accounts if patient in merged_patients else (patient,)
+            for patient in patients
+        }
+        all_accounts = {account for accounts in accounts_by_patient.values() for account in accounts}
+        return accounts_by_patient, recorded_deaths.among(transaction, all_accounts)

@@ -88,7 +88,10 @@ async def advise(
         records.extend(decoded_records if account == patient else _from_linked_account(decoded_records))
         gaps.extend([checks.OWN_RECORDS_ONLY] * (not scope.has_all_general))
         gaps.extend([checks.MISSING_RECORDS] * (not is_complete))
-        return [link.other for link in links if link.stands]
+        return [
+            *(link.other for link in links if link.stands),
+            *await _merged_accounts(session, node, account),
+        ]
 
     try:
         person = await accounts_of(patient, read_account)
@@ -107,6 +110,19 @@ async def advise(
 
 def _entries_location(session: Session, node: Node) -> StoreLocation:
     return StoreLocation.of(session, node, "chart_entries")
+
+
+async def _merged_accounts(session: Session, node: Node | None, account: bytes) -> tuple[bytes, ...]:
+    """Return the accounts that the staff of the node's institution have merged with this one."""
+    if node is None or (folder := folder_of(node)) is None:
+        return ()
+    from consilium.database import staff_merges
+    from consilium.database.layout import ID_FILE
+
+    if not (folder / ID_FILE).exists():
+        return ()
+    store = LazyStore(StoreLocation.of(session, node, "staff_merges"), staff_merges.__name__)
+    return await store.run(lambda transaction: staff_merges.patient_of(transaction, account).accounts)
 
 
 async def _waiting_records(session: Session, node: Node | None, patient: bytes) -> list[ChartRecord]:

@@ -10,6 +10,10 @@ AREAS: Final = {
             "The two accounts cannot be merged, for example because a colleague has already merged one of them.",
             "Search for both patients again, and merge the accounts that the search shows.",
         ),
+        "merge.unknown": CatalogueEntry(
+            "No merge has this number, or the merge was erased with one of its patients.",
+            "Run `consilium merges list`.",
+        ),
         "merge.no_reason": CatalogueEntry(
             "The merge or its undoing has no reason, or the reason is too long.",
             "Give a short reason. It is stored with the merge.",

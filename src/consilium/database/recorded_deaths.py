@@ -15,7 +15,7 @@ from consilium.database.transaction import DatabaseTransaction
 
 PATIENTS_PER_QUERY: Final = 500
 
-SCHEMA: Final = StoreSchema("recorded_deaths")
+SCHEMA: Final = StoreSchema("recorded_deaths", after=("consilium.database.staff_merges",))
 PATIENTS: Final = SCHEMA.table(
     "patients",
     patient_column(primary_key=True),

@@ -11,7 +11,7 @@ accounts form a tree whose root is the surviving account. The functions here blo
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
@@ -19,12 +19,13 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.client.linking.person import ACCOUNTS_MAX
+from consilium.client.rpc.disclosure_log import MergedAccount
 from consilium.database.schema import StoreSchema, patient_column
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 
 PATIENTS_PER_QUERY: Final = 500
-REASON_CHARS_MAX: Final = 500
+REASON_CHARS_MAX: Final = 1_000
 
 SCHEMA: Final = StoreSchema("staff_merges")
 MERGES: Final = SCHEMA.table(
@@ -38,7 +39,7 @@ MERGES: Final = SCHEMA.table(
 
 
 class Decision(msgspec.Struct, frozen=True):
-    """Who made or undid a merge, when and why. `staff` is a ledger id in hexadecimal, or the name of an operator."""
+    """Who made or undid a merge, when and why. `staff` names the person as the review queue does."""
 
     staff: str
     time_ms: int
@@ -49,7 +50,7 @@ class Merge(msgspec.Struct, frozen=True):
     """A merge of the account `retired` into the account `survivor`.
 
     If a sender merges two record numbers of which only one has an account, `retired` is None. `identifiers` then has
-    the FHIR identifiers, as JSON, that lead to the account because of the merge.
+    the FHIR identifiers, as JSON, that lead to the account, and `added_keys` has the lookup keys that an undo removes.
     """
 
     number: int
@@ -58,6 +59,7 @@ class Merge(msgspec.Struct, frozen=True):
     made: Decision
     undone: Decision | None = None
     identifiers: tuple[bytes, ...] = ()
+    added_keys: tuple[str, ...] = ()
 
     @property
     def accounts(self) -> tuple[bytes, ...]:
@@ -162,14 +164,21 @@ def merge_accounts(
 
 
 def merge_identifiers(
-    transaction: DatabaseTransaction, account: bytes, identifiers: Collection[bytes], decision: Decision
+    transaction: DatabaseTransaction,
+    account: bytes,
+    identifiers: Collection[bytes],
+    added_keys: Collection[str],
+    decision: Decision,
 ) -> Merge:
     """Record that further record numbers lead to an account, and return the merge. Raises as `merge_accounts`."""
     for merge in patient_of(transaction, account).merges:
         if merge.survivor == account and merge.identifiers == tuple(identifiers):
             return merge
     number = transaction.next_number(MERGES.name)
-    return _save(transaction, Merge(number, account, None, _valid(decision), None, tuple(identifiers)))
+    return _save(
+        transaction,
+        Merge(number, account, None, _valid(decision), None, tuple(identifiers), tuple(added_keys)),
+    )
 
 
 def undo(transaction: DatabaseTransaction, merge: Merge, decision: Decision) -> Merge:
@@ -177,11 +186,16 @@ def undo(transaction: DatabaseTransaction, merge: Merge, decision: Decision) -> 
     return _save(transaction, replace(merge, undone=_valid(decision)))
 
 
-def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the merges in effect for a patient's export. An undone merge would name another person's account."""
-    for merge in history_of(transaction, patient):
-        if merge.undone is None:
-            yield "merges", merge
+def other_accounts(transaction: DatabaseTransaction, account: bytes) -> list[MergedAccount]:
+    """Return what a patient learns about their merges. A reason could describe another person, so it is left out."""
+    patient = patient_of(transaction, account)
+    return [
+        MergedAccount(
+            other.hex(), max(merge.made.time_ms for merge in patient.merges if other in merge.accounts)
+        )
+        for other in patient.accounts
+        if other != account
+    ]
 
 
 @SCHEMA.before_erasure

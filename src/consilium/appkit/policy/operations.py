@@ -27,6 +27,8 @@ class OperationClass(StrEnum):
     """Read the logs of who accessed a patient's records."""
     REVIEW = "review"
     """Work on the review queue."""
+    MERGE = "merge"
+    """Merge two of the institution's patients, and undo a merge."""
     STAFF_ACTION = "staff-action"
     """Perform any application's staff action. A role also allows those that need one of its own permissions."""
 
@@ -63,6 +65,7 @@ ACTIONS: Final = (
     OperationClass.DEATH,
     OperationClass.AUDIT,
     OperationClass.REVIEW,
+    OperationClass.MERGE,
     OperationClass.STAFF_ACTION,
 )
 """The classes that a role must allow. An operation of any other class has the check that its description names."""

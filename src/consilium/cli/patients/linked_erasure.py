@@ -8,7 +8,7 @@ from typing import Any
 from consilium.appkit.cli.output import Report
 from consilium.client.linking.accounts import as_patient
 from consilium.client.linking.person import describe_unreached
-from consilium.client.operations.charts import charts
+from consilium.client.operations.charts import charts, patient_data
 from consilium.client.operations.records import erasure
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -17,13 +17,22 @@ from consilium.ledger.errors import Refused
 
 
 async def linked_accounts(session: Session, other_wallet: Wallet | None, report: Report) -> list[bytes]:
-    """Return the signer's other accounts. Raises Refused `links.unknown` if `other_wallet` belongs to none of them."""
+    """Return the signer's linked and merged accounts.
+
+    Raises Refused `links.unknown` if `other_wallet` belongs to none of them.
+    """
     other_wallets = [] if other_wallet is None else [other_wallet]
     person = await charts.person_of(session, *other_wallets)
     for wallet in (session.wallet, *other_wallets):
         if wallet.identity in person.unreached:
             report.note(f"the linked accounts of {wallet.identity.hex()} could not be looked up")
-    accounts = list(person.accounts[1:])
+    merges = await patient_data.merged_accounts_of(session)
+    for institution in merges.errors:
+        report.note(
+            f"institution {institution.hex()} did not say whether it has merged this account with another"
+        )
+    merged_accounts = [bytes.fromhex(merged.account) for items in merges.items.values() for merged in items]
+    accounts = list(dict.fromkeys([*person.accounts[1:], *merged_accounts]))
     if other_wallet is not None and other_wallet.identity not in accounts:
         raise Refused(
             "links.unknown",

@@ -32,6 +32,8 @@ from consilium.runtime.files import SECRET_MODE
 if TYPE_CHECKING:
     from consilium.database import Database
     from consilium.gateway.app.sidecar import SidecarConnections
+    from consilium.gateway.audit.trail import AuditTrail
+    from consilium.gateway.review.actions import Reviewer
     from consilium.gateway.review.service import ReviewService
     from consilium.ingest.review.items import Item
 
@@ -196,7 +198,7 @@ def correct(
         return await service.view(await decision)
 
     async def correct_via_node() -> dict[str, Any]:
-        async with _connect(node) as connections:
+        async with connect(node) as connections:
             service, session = (
                 await asyncio.to_thread(_service, connections.database, by),
                 connections.institution,
@@ -235,7 +237,7 @@ def answer(
         raise typer.BadParameter("give either --accept or --decline")
 
     async def run() -> dict[str, Any]:
-        async with _connect(node) as connections:
+        async with connect(node) as connections:
             service = await asyncio.to_thread(_service, connections.database, by)
             return await service.view(
                 await service.answer(number, reason, connections.institution, accepts=accept)
@@ -264,7 +266,7 @@ def replay(
     from consilium.ingest.review.store import ReviewQueue
 
     async def run() -> list[dict[str, Any]]:
-        async with _connect(node) as connections:
+        async with connect(node) as connections:
             database, senders = connections.database, SenderProfiles.of(connections.database.config)
             service, queue = await asyncio.to_thread(lambda: (_service(database, by), ReviewQueue(database)))
             replayer = await asyncio.to_thread(
@@ -336,31 +338,36 @@ async def _decide_each(
 
 
 def _service(database: Database, reviewer_name: str) -> ReviewService:
-    """Return a review service that acts as the user who runs the command.
-
-    Its audit events are delivered later by a running gateway.
-    """
-    from consilium.gateway.audit.trail import AuditTrail
-    from consilium.gateway.review.service import Reviewer, ReviewService
+    from consilium.gateway.review.service import ReviewService
     from consilium.ingest.review.store import ReviewQueue
+
+    return ReviewService(ReviewQueue(database), reviewer_of(reviewer_name), audit_trail_of(database))
+
+
+def reviewer_of(name: str) -> Reviewer:
+    """Return the user who runs the command, with the name that they have given."""
+    from consilium.gateway.review.actions import Reviewer
 
     try:
         user = f"user {getpass.getuser()}"
     except (KeyError, OSError):  # A container's user may have no name.
         user = "an unnamed user"
-    config, wallet, audit = database.config, database.wallet, None
-    if config is not None and wallet is not None:
-        has_feed, has_log = bool(config.telemetry.audit_address), bool(config.gateway.privacy_officers)
-        audit = AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
-    return ReviewService(
-        ReviewQueue(database),
-        Reviewer(f"{one_line(reviewer_name)}, as {user}" if reviewer_name else user),
-        audit,
-    )
+    return Reviewer(f"{one_line(name)}, as {user}" if name else user)
+
+
+def audit_trail_of(database: Database) -> AuditTrail | None:
+    """Return the institution's audit trail. A running gateway delivers its events later."""
+    from consilium.gateway.audit.trail import AuditTrail
+
+    config, wallet = database.config, database.wallet
+    if config is None or wallet is None:
+        return None
+    has_feed, has_log = bool(config.telemetry.audit_address), bool(config.gateway.privacy_officers)
+    return AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
 
 
 @asynccontextmanager
-async def _connect(node: Path) -> AsyncIterator[SidecarConnections]:
+async def connect(node: Path) -> AsyncIterator[SidecarConnections]:
     """Connect to the node and run the ingestion queue, so that no gateway has to be running."""
     from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
     from consilium.runtime.logging.setup import configure_logging

@@ -26,7 +26,7 @@ TIME_MS_MAX: Final = 2**47
 """A bound on a reported time, so that it can be shown as a date."""
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
-Part = Literal["data", "disclosures", "conditions", "research", "reads", "retained"]
+Part = Literal["data", "disclosures", "conditions", "research", "reads", "retained", "merges"]
 CareKind = Literal["booking", "visit", "admission", "order", "referral"]
 
 CHART: Final = "chart"
@@ -157,6 +157,13 @@ class StaffRead(msgspec.Struct, frozen=True):
     is_general: bool = False
     reason: str = ""
     care: NamedCare | msgspec.UnsetType = msgspec.UNSET
+
+
+class MergedAccount(msgspec.Struct, frozen=True):
+    """Another account that an institution's staff have merged with the patient's, and the time of that merge."""
+
+    account: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
+    time_ms: int
 
 
 class DataItem(msgspec.Struct, frozen=True):

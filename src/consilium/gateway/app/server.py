@@ -54,6 +54,7 @@ from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.ihe import cross_reference
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
+from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
@@ -62,13 +63,16 @@ from consilium.gateway.rest.metrics import add_metrics
 from consilium.gateway.rest.responses import SUBSET
 from consilium.gateway.rest.route_options import ROUTE_OPTIONS
 from consilium.gateway.rest.senders import SENDERS
+from consilium.gateway.review.merge_routes import MergeRoutes
 from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
 from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.patients import Patients
+from consilium.gateway.smart.routes.people import PATIENT_SEARCH
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.staff import actions as desks, chart_status, deaths, filing_choices, note_categories
+from consilium.gateway.staff.launch_search import search_for_launch
 from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.reasons import AccessReasons
 from consilium.gateway.staff.routes import StaffWorkspace
@@ -205,7 +209,7 @@ async def serve(
 
     foreign_charts = ForeignCharts(session, clock_ms)
     journal = await asyncio.to_thread(IntakeJournal, hospital.database)
-    limits, reasons = LedgerLimits(session), None
+    limits, reasons = await asyncio.to_thread(LedgerLimits, session, hospital.database), None
     if context.is_strict or settings.require_reason:
         reasons = await asyncio.to_thread(AccessReasons, session, hospital.database, limits.linked_accounts)
     charts = OpenCharts(
@@ -309,6 +313,11 @@ async def serve(
             trail,
             applications.permissions_of,
         )
+    merges = None
+    if smart is not None:
+        merges = await asyncio.to_thread(
+            MergeRoutes, smart.at_portal, exchange.directory, gate, session, trail
+        )
     audit_log = await asyncio.to_thread(
         AuditLogRoutes,
         database,
@@ -344,6 +353,7 @@ async def serve(
         if smart
         else (),
         review.routes() if review else (),
+        merges.routes() if merges else (),
         chart_status.routes(
             smart.at_portal,
             charts,
@@ -355,6 +365,7 @@ async def serve(
         else (),
         note_categories.routes(smart.at_portal, network_table_of(database.config)) if smart else (),
         patient_search.routes(smart.at_portal) if smart else (),
+        RecordMoves(exchange, stores.senders.writes, session).routes(smart.at_portal) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),
         filing_choices.routes(smart.at_portal, session, database) if smart else (),
         exchange.routes(token_resolver),
@@ -387,6 +398,7 @@ async def serve(
     app[ROUTE_OPTIONS] = applications.options
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
+    app[PATIENT_SEARCH] = partial(search_for_launch, patient_search, gate)
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health.report, BacklogMetrics(database), *registries)

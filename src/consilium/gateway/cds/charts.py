@@ -26,6 +26,7 @@ from consilium.gateway.charts.links import LINK_TYPE, active_links
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
+from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.gate.token_limits import covers_patient, may_read, may_read_all, may_read_general
 from consilium.ledger.errors import Refused
 
@@ -169,10 +170,12 @@ class ChartSource:
         requester = replace(requester, automated=True)
         deadline_s = asyncio.get_running_loop().time() + OPEN_TIMEOUT_S
         charts: list[ReadableChart] = []
+        merged_accounts = await self._services.gate.merged_accounts(requester, patient)
 
         async def open_account(account: bytes) -> Sequence[bytes] | None:
             if account != patient and not (
-                may_read(requester, LINK_TYPE) and covers_patient(requester, account)
+                (may_read(requester, LINK_TYPE) or account in merged_accounts)
+                and covers_patient(requester, account)
             ):
                 return None
             try:
@@ -189,7 +192,7 @@ class ChartSource:
             return charts[0]
         gaps = [
             describe_unreached(account, "was not checked")
-            if may_read(requester, LINK_TYPE)
+            if may_read(requester, LINK_TYPE) or account in merged_accounts
             else _UNNAMED_ACCOUNT
             for account in person.unreached
         ]
@@ -215,7 +218,9 @@ class ChartSource:
             ],
         )
         excluded_entries = {disclosure.entry for disclosure in withheld_disclosures}
-        gaps = [] if scope.has_all_general else [checks.OWN_RECORDS_ONLY]
+        merged_limit = await gate.merged_limit(requester, patient)
+        is_own_only = merged_limit is not None and merged_limit.institution_block == Extent.ALL
+        gaps = [] if scope.has_all_general and not is_own_only else [checks.OWN_RECORDS_ONLY]
         if open_chart.is_incomplete or not self._cache.is_receiving_events:
             gaps.append(checks.MISSING_RECORDS)
         if unreadable_types := [
@@ -249,7 +254,7 @@ class ChartSource:
         )
         # Scopes and roles may hide the link, but the caller must still learn that the check is incomplete.
         links = await active_links(requester.session, details.chart if details else open_chart)
-        linked_accounts = [link.other for link in links]
+        linked_accounts = [*(link.other for link in links), *await gate.merged_accounts(requester, patient)]
         # The gate also knows the denials that the patient has signed in a linked account.
         has_all_sensitive = scope.has_all_sensitive and not await gate.limited_patients(requester, [patient])
         return ReadableChart(
@@ -258,9 +263,9 @@ class ChartSource:
             cached_chart[2],
             frozenset(general_records),
             linked_accounts,
-            has_all_sensitive and not unreadable_types,
+            has_all_sensitive and not unreadable_types and merged_limit is None,
             sensitive_gap=sensitive_gap,
-            has_general_consent=scope.has_general_consent,
+            has_general_consent=scope.has_general_consent and not is_own_only,
             is_excerpt=bool(open_chart.only_types),
         )
 

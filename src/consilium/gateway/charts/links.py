@@ -11,6 +11,7 @@ from consilium.client.linking.person import describe_unreached
 from consilium.client.session import Session
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.core.requester import FhirRequester, is_foreign
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import may_read
 
 LINK_TYPE: Final = document.HEADER.resource_type
@@ -32,25 +33,29 @@ async def active_links(session: Session, chart: OpenChart) -> list[VerifiedLink]
     return [link for link in links if link is not None and link.stands]
 
 
-async def readable_links(requester: FhirRequester, *charts: OpenChart) -> list[bytes]:
-    """Return the accounts that are linked to the charts but not among them, if the requester may read links."""
-    if not may_read(requester, LINK_TYPE):
-        return []
-    accounts = {link.other for chart in charts for link in await active_links(requester.session, chart)}
+async def readable_links(gate: Gate, requester: FhirRequester, *charts: OpenChart) -> list[bytes]:
+    """Return the accounts that are merged with the charts but not among them, and also the linked ones if the requester
+    may read links.
+    """
+    merged_patients = await gate.merged_patients(requester, [chart.patient for chart in charts])
+    accounts = {account for patient in merged_patients.values() for account in patient.accounts}
+    if may_read(requester, LINK_TYPE):
+        accounts |= {link.other for chart in charts for link in await active_links(requester.session, chart)}
     return sorted(accounts - {chart.patient for chart in charts})
 
 
 class LinkedAccounts:
     """Collects the linked accounts of charts that are opened in batches."""
 
-    def __init__(self, requester: FhirRequester) -> None:
+    def __init__(self, gate: Gate, requester: FhirRequester) -> None:
+        self._gate = gate
         self._requester = requester
         self._linked: set[bytes] = set()
         self._opened: set[bytes] = set()
 
     async def add(self, charts: Sequence[OpenChart]) -> None:
         """Add a batch of opened charts."""
-        self._linked.update(await readable_links(self._requester, *charts))
+        self._linked.update(await readable_links(self._gate, self._requester, *charts))
         self._opened.update(chart.patient for chart in charts)
 
     def unopened(self) -> list[bytes]:
@@ -73,11 +78,11 @@ def warnings_of(accounts: Iterable[bytes]) -> list[dict[str, Any]]:
     return [{"resource": outcome, "search": {"mode": "outcome"}}] if issues else []
 
 
-async def link_notices(requester: FhirRequester, *charts: OpenChart) -> list[str]:
+async def link_notices(gate: Gate, requester: FhirRequester, *charts: OpenChart) -> list[str]:
     """Return a sentence for each linked account whose records a result from these charts lacks."""
-    return notices_of(await readable_links(requester, *charts))
+    return notices_of(await readable_links(gate, requester, *charts))
 
 
-async def link_warnings(requester: FhirRequester, *charts: OpenChart) -> list[dict[str, Any]]:
+async def link_warnings(gate: Gate, requester: FhirRequester, *charts: OpenChart) -> list[dict[str, Any]]:
     """Return `link_notices` as the outcome entry of a searchset Bundle, or an empty list."""
-    return warnings_of(await readable_links(requester, *charts))
+    return warnings_of(await readable_links(gate, requester, *charts))

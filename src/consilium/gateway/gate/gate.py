@@ -10,11 +10,12 @@ from typing import Final, Protocol
 from consilium.appkit.policy.access import UNLIMITED, access_of
 from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.roles import CLINICIAN
+from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
 from consilium.gateway.gate.role_limits import RolePolicy, is_staff, limited_to
-from consilium.gateway.gate.token_limits import covers_patient, may_read
+from consilium.gateway.gate.token_limits import covered_patients, covers_patient, may_read
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
@@ -179,11 +180,53 @@ class Gate:
         Raises:
             Refused: `gateway.unreachable`.
         """
-        return set(await self._limits(requester, patients))
+        limits = await self._limits(requester, patients)
+        return {patient for patient, limit in limits.items() if limit.is_personal}
 
     async def linked_accounts(self, account: bytes) -> set[bytes]:
-        """Return the accounts that the gate knows to be linked to this one."""
+        """Return the accounts that the gate knows to be linked or merged with this one."""
         return set() if self._ledger is None else await self._ledger.linked_accounts(account)
+
+    async def merged_patients(
+        self, requester: FhirRequester, accounts: Collection[bytes]
+    ) -> dict[bytes, MergedPatient]:
+        """Return the patient of each account that has a merge in effect. A patient's application sees no merge."""
+        if self._ledger is None or requester.is_patient_app:
+            return {}
+        return await self._ledger.merged_patients(
+            [account for account in accounts if not is_foreign(account)]
+        )
+
+    async def survivors(self, requester: FhirRequester, accounts: Collection[bytes]) -> dict[bytes, bytes]:
+        """Map each account to the one that survives its merges. A token for one patient keeps its own account."""
+        patients = await self.merged_patients(requester, accounts) if requester.patient is None else {}
+        return {
+            account: patients[account].survivor if account in patients else account for account in accounts
+        }
+
+    async def merged_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
+        """Return the accounts that staff have merged with this one."""
+        patient = (await self.merged_patients(requester, [account])).get(account)
+        return [other for other in patient.accounts if other != account] if patient else []
+
+    async def joined_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
+        """Return the merged accounts that the token covers, and that do not hide themselves from the requester."""
+        accounts = covered_patients(requester, await self.merged_accounts(requester, account))
+        hidden_accounts = await self.hidden_patients(requester, accounts) if accounts else set()
+        return [other for other in accounts if other not in hidden_accounts]
+
+    async def merged_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
+        """Return the requester's limit for an account if a block in a merged account contributes to it."""
+        if not await self.merged_accounts(requester, account):
+            return None
+        limit = (await self._limits(requester, [account], may_be_unknown=True)).get(account)
+        return limit if limit is not None and (limit.merged_block or limit.institution_block) else None
+
+    def forget_limits(self, accounts: Collection[bytes]) -> None:
+        """Look up these accounts' limits again on the next request, because a merge has changed them."""
+        for account in accounts:
+            if self._ledger is not None:
+                self._ledger.close_of(account)
 
     async def is_record_denied(
         self, requester: FhirRequester, patient: bytes, record_id: bytes | None
@@ -197,7 +240,7 @@ class Gate:
         if limit is None or self._ledger is None:
             return False
         if record_id is None or limit.hides_patient:
-            return True
+            return limit.is_personal
         return bool(await self._ledger.denied_records(limit, [record_id]))
 
     async def forbidden_records(
@@ -218,8 +261,13 @@ class Gate:
             Refused: `gateway.unreachable`.
         """
         limits = await self._limits(requester, patients)
-        limit_summaries = sorted(
+        limit_summaries: list[tuple[bytes, object, object]] = sorted(
             (patient, limit.code, sorted(limit.denied)) for patient, limit in limits.items()
+        )
+        limit_summaries += sorted(
+            (patient, limit.merged_block, limit.institution_block)
+            for patient, limit in limits.items()
+            if limit.merged_block or limit.institution_block
         )
         return hashlib.sha256(repr(limit_summaries).encode()).digest() if limits else b""
 

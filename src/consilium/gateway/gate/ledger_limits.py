@@ -20,13 +20,17 @@ from consilium.appkit.policy.licences import Licence, licence_of
 from consilium.client.certified_state import CertifiedState, judge_all, judge_in_rounds
 from consilium.client.events import wait_until_visible
 from consilium.client.linking.document import VerifiedLink, is_active
+from consilium.client.linking.person import accounts_of
 from consilium.client.session import Session
 from consilium.contracts.access.consent import EVERYBODY, GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
+from consilium.database import Database, staff_merges
+from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.linked_blocks import KnownLinks, is_blocked_through
+from consilium.gateway.gate.merged_blocks import Extent, blocked_extent
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.runtime.clock import monotonic_s
@@ -55,17 +59,26 @@ class Limit(NamedTuple):
         denied: The patient's compartments that are denied to the requester by name.
         is_general_denied: Whether they include the general one, which has the patient's name.
         licence: The result of a lookup of the requester's licence.
+        merged_block: What a merged account denies to the requester by name.
+        institution_block: What a merged account denies to the institution. It covers only other authors' records.
     """
 
     code: str = ""
     denied: frozenset[bytes] = frozenset()
     is_general_denied: bool = False
     licence: Licence | None = None
+    merged_block: Extent = Extent.NONE
+    institution_block: Extent = Extent.NONE
 
     @property
     def hides_patient(self) -> bool:
         """Whether the requester may not even see who the patient is."""
         return bool(self.code) or self.is_general_denied
+
+    @property
+    def is_personal(self) -> bool:
+        """Whether the requester may not read some of the institution's own records about the patient."""
+        return self.hides_patient or bool(self.denied or self.merged_block)
 
 
 NO_LIMIT: Final = Limit()
@@ -79,12 +92,15 @@ class _Result(NamedTuple):
 
 class LedgerLimits:
     """Looks up access restrictions, such as suspensions and denials, at the institution's node. It is an
-    `EvictionListener` of the chart cache.
+    `EvictionListener` of the chart cache. Without a `database`, it knows no merges. The constructor blocks.
     """
 
     has_others: Final = False
 
-    def __init__(self, institution: Session) -> None:
+    def __init__(self, institution: Session, database: Database | None = None) -> None:
+        if database is not None:
+            database.prepare(staff_merges.SCHEMA)
+        self._database = database
         self._institution = institution
         self._rpc = institution.rpc
         self._results: OrderedDict[tuple[object, bytes], _Result] = OrderedDict()
@@ -136,20 +152,50 @@ class LedgerLimits:
                 self.close_of(account)
 
     async def linked_accounts(self, account: bytes) -> set[bytes]:
-        """Return the accounts whose link to this one the gateway has seen, unless it has been withdrawn since."""
-        links = self._links.of(account)
-        states = await judge_all(self._rpc.states, [partial(is_active, link=link) for link in links])
-        return {link.other(account) for link in compress(links, states)}
+        """Return the person's other accounts: those that staff have merged with this one, and those whose link to any
+        of them the gateway has seen, unless it has been withdrawn since.
+        """
+
+        async def neighbours(member: bytes) -> list[bytes]:
+            links, patient = self._links.of(member), (await self.merged_patients([member])).get(member)
+            states = await judge_all(self._rpc.states, [partial(is_active, link=link) for link in links])
+            return [
+                *(patient.accounts if patient else ()),
+                *(link.other(member) for link in compress(links, states)),
+            ]
+
+        return set((await accounts_of(account, neighbours)).accounts[1:])
+
+    async def merged_patients(self, accounts: Collection[bytes]) -> dict[bytes, MergedPatient]:
+        """Return the patient of each account that has a merge in effect. The caller must not change the result."""
+        if self._database is None or not accounts:
+            return {}
+        return await self._database.query_shared(_merged_patients, self._database, frozenset(accounts))
 
     async def denied_records(self, limit: Limit, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that are in a denied compartment. A record that is still queued has no compartment yet."""
         record_states = await self._institution.states(records.RECORDS, record_ids)
-        return {
-            record_id
+        recorded_states = {
+            record_id: record_state
             for record_id, record_state in zip(record_ids, record_states, strict=True)
             if record_state is not None
-            and not limit.denied.isdisjoint((record_state.compartment, *record_state.also))
         }
+        general_ids: set[bytes] = set()
+        if limit.merged_block or limit.institution_block:
+            compartment_ids = list({record_state.compartment for record_state in recorded_states.values()})
+            compartments = await self._institution.states(records.COMPARTMENTS, compartment_ids)
+            general_ids = set(
+                compress(compartment_ids, (one is not None and one.general for one in compartments))
+            )
+        denied_ids = set()
+        for record_id, record_state in recorded_states.items():
+            record_compartments = (record_state.compartment, *record_state.also)
+            is_own = record_state.author == self._institution.identity
+            block = limit.merged_block if is_own else max(limit.merged_block, limit.institution_block)
+            is_sensitive = not general_ids.issuperset(record_compartments)
+            if not limit.denied.isdisjoint(record_compartments) or block.covers(is_sensitive=is_sensitive):
+                denied_ids.add(record_id)
+        return denied_ids
 
     async def erased_records(self, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that the ledger has erased, or none if the node does not answer promptly."""
@@ -175,7 +221,8 @@ class LedgerLimits:
         ]
         state_values = await self._rpc.states(keys)
         entries, time_ms = dict(zip(keys, state_values, strict=True)), self._institution.clock_ms
-        if any(state_values) or any(map(self._links.of, patients)):
+        merged_patients = {} if requester.is_patient_app else await self.merged_patients(patients)
+        if any(state_values) or merged_patients or any(map(self._links.of, patients)):
             time_ms = max(time_ms, await self._institution.tip_ms())
         limits = []
         for patient in patients:
@@ -184,6 +231,20 @@ class LedgerLimits:
             if not limit.hides_patient and (links := self._links.of(patient)):
                 is_blocked = partial(is_blocked_through, links, requester, patient, time_ms)
                 if await judge_in_rounds(self._rpc.states, is_blocked, entries):
+                    limit = Limit("gateway.denied")
+            if not limit.hides_patient and patient in merged_patients:
+                other_accounts = [
+                    account for account in merged_patients[patient].accounts if account != patient
+                ]
+                rules = [
+                    partial(blocked_extent, party, other_accounts, requester, patient, time_ms)
+                    for party in (reader, self._institution.identity)
+                ]
+                personal_block, institution_block = [
+                    await judge_in_rounds(self._rpc.states, block_rule, entries) for block_rule in rules
+                ]
+                limit = limit._replace(merged_block=personal_block, institution_block=institution_block)
+                if personal_block == Extent.ALL:
                     limit = Limit("gateway.denied")
             limits.append(limit)
         return limits
@@ -259,7 +320,7 @@ class LedgerLimits:
 
     def _is_fresh(self, cached_result: _Result, now_ms: int, involved_ids: Sequence[bytes]) -> bool:
         return (
-            not (cached_result.limit.hides_patient or cached_result.limit.denied)
+            not (cached_result.limit.is_personal or cached_result.limit.institution_block)
             and 0 <= now_ms - cached_result.checked_ms < FRESH_MS
             and all(
                 self._last_event_s[ledger_id] < cached_result.began_s
@@ -281,6 +342,11 @@ class LedgerLimits:
 
     def close_others(self) -> None:
         """Do nothing if the event stream is lost, because a cached lookup expires after FRESH_MS anyway."""
+
+
+def _merged_patients(database: Database, accounts: Collection[bytes]) -> dict[bytes, MergedPatient]:
+    with database.read() as transaction:
+        return staff_merges.patients_among(transaction, accounts)
 
 
 def _is_erased(record_id: bytes, state: StateReader) -> bool:

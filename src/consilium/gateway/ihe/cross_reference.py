@@ -107,11 +107,13 @@ class _Lookup:
         )
 
     async def _find(self, system: str, value: str, open_charts: Sequence[OpenChart]) -> OpenChart | None:
-        """Return the chart of the only patient with an identifier, unless a merge has replaced that patient."""
+        """Return the chart of the only patient with an identifier, or of the account that has replaced that patient."""
         requester, term = self._requester, identifier_term(system, value)
         if system in (self._base, IDENTITY_SYSTEM):
             account = await self._ids.chart_id(requester, "Patient", value.removeprefix("Patient/"))
-            charts = await self._open(bytes.fromhex(account)) if LEDGER_ID.fullmatch(account) else []
+            accounts = [bytes.fromhex(account)] if LEDGER_ID.fullmatch(account) else []
+            survivors = await self._directory.survivors(requester, accounts)
+            charts = await self._open(survivors[accounts[0]]) if accounts else []
         else:
             if requester.patient is not None:
                 charts = await self._open(requester.patient)
@@ -123,6 +125,9 @@ class _Lookup:
                     if chart.is_incomplete and not chart.entries:
                         raise chart.incompleteness_error()
                 charts += [await self._pending_writes.with_writes(requester, chart) for chart in open_charts]
+                candidate_charts = [chart for chart in charts if chart.patient in candidate_patients]
+                charts = [chart for chart in charts if chart.patient not in candidate_patients]
+                charts += await self._directory.identified(requester, candidate_charts)
             charts = [chart for chart in charts if term in self._identifiers(chart)]
         charts_by_patient = {chart.patient: chart for chart in charts if not _is_replaced(chart)}
         patients = await self._directory.findable(requester, list(charts_by_patient))
@@ -132,7 +137,8 @@ class _Lookup:
 
     async def _open(self, patient: bytes) -> list[OpenChart]:
         """Return a patient's whole chart, or nothing if the ledger denies it."""
-        return await self._pending_writes.open_many(self._requester, [patient])
+        charts = await self._pending_writes.open_many(self._requester, [patient])
+        return await self._directory.identified(self._requester, charts)
 
     async def _unknown_domains(self, domains: set[str], charts: Sequence[OpenChart]) -> set[str]:
         return await self._directory.unknown_domains(self._requester, domains - {self._base}, charts)

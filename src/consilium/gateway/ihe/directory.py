@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.bulk.match.lookup_limit import LookupLimit
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.cache import PATIENTS_AT_ONCE
@@ -22,9 +23,11 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.records import read_own_records
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import covered_patients
 from consilium.gateway.ihe.criteria import PatientCriteria
+from consilium.gateway.ihe.merged_patients import with_other_identities
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.matching.journal import IntakeJournal
@@ -67,7 +70,7 @@ class PatientDirectory:
     async def candidates(
         self, requester: FhirRequester, criteria: PatientCriteria, open_charts: Sequence[OpenChart]
     ) -> list[bytes]:
-        """Return the patients who may meet the criteria, and whom the requester may find.
+        """Return the patients who may meet the criteria, and whom the requester may find, with their merged accounts.
 
         A new search counts against a person's hourly limit, unless it finds only patients in `open_charts`.
 
@@ -99,7 +102,7 @@ class PatientDirectory:
                 ErrorStatus(400, "too-costly"),
                 remedy="Add an identifier, a date of birth or another part of the name.",
             )
-        return findable_patients
+        return await self.with_merged(requester, findable_patients)
 
     async def findable(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[bytes]:
         """Return the distinct patients whom neither the token nor the ledger hides from the requester."""
@@ -180,10 +183,57 @@ class PatientDirectory:
             or chart.patient in incomplete_patients
         ]
 
+    async def survivors(self, requester: FhirRequester, accounts: Collection[bytes]) -> dict[bytes, bytes]:
+        """Map each account to the one that survives its merges, as `Gate.survivors` does."""
+        return await self._gate.survivors(requester, accounts)
+
+    async def with_merged(self, requester: FhirRequester, accounts: Sequence[bytes]) -> list[bytes]:
+        """Add the findable accounts that staff have merged with these."""
+        patients = await self._merged_patients(requester, accounts)
+        merged_accounts = {account for patient in patients.values() for account in patient.accounts}
+        added_accounts = sorted(merged_accounts.difference(accounts))
+        return [*accounts, *(await self.findable(requester, added_accounts) if added_accounts else ())]
+
+    async def identified(self, requester: FhirRequester, charts: Sequence[OpenChart]) -> list[OpenChart]:
+        """Give the Patient of each merged account the identifiers and names that the person's other accounts have."""
+        patients = await self._merged_patients(requester, [chart.patient for chart in charts])
+        if not patients:
+            return list(charts)
+        accounts = await self.with_merged(requester, list(patients))
+        charts_by_account = {chart.patient: chart for chart in charts if chart.patient in patients}
+        unread_accounts = [account for account in accounts if account not in charts_by_account]
+        for chart in await self.demographics(requester, unread_accounts, current_only=True):
+            charts_by_account[chart.patient] = chart
+        entries_by_disclosure = {
+            Disclosure(entry.type, entry.patient, entry.record, entry): entry
+            for chart in charts_by_account.values()
+            for entry in chart.of_types(["Patient"])
+            if entry.record and entry.author == self._pending_writes.institution
+        }
+        withheld = await self._gate.withheld(requester, entries_by_disclosure, is_search=True)
+        entries = [entry for disclosure, entry in entries_by_disclosure.items() if disclosure not in withheld]
+
+        def identify(chart: OpenChart, patient: MergedPatient) -> OpenChart:
+            other_accounts = set(patient.accounts) - {chart.patient}
+            return with_other_identities(
+                chart, patient, [entry for entry in entries if entry.patient in other_accounts]
+            )
+
+        return [
+            identify(chart, patients[chart.patient]) if chart.patient in patients else chart
+            for chart in charts
+        ]
+
+    async def _merged_patients(
+        self, requester: FhirRequester, accounts: Collection[bytes]
+    ) -> dict[bytes, MergedPatient]:
+        return await self._gate.merged_patients(requester, accounts) if requester.patient is None else {}
+
     async def describe(self, requester: FhirRequester, patient: bytes) -> Entry:
         """Return the institution's own Patient, or only the ledger id if the requester cannot read one now."""
         try:
             charts = await self.demographics(requester, await self.findable(requester, [patient]))
+            charts = await self.identified(requester, charts)
         except Refused:  # A match must also succeed if the node is unreachable or refuses the read.
             charts = []
         patient_entry = charts[0].find("Patient", patient.hex()) if charts else None

@@ -76,7 +76,9 @@ class PatientSearch:
         if is_direct and requester.strict_search:
             await self._require_domains(requester, requested_domains(query.parameters), open_charts)
         try:
-            matching_charts = await self._find_matching(requester, patient_criteria, criteria, open_charts)
+            open_charts, matching_charts = await self._find_matching(
+                requester, patient_criteria, criteria, open_charts
+            )
         except Refused as refusal:
             if refusal.code not in _LIMITS or not open_charts:
                 raise
@@ -90,7 +92,28 @@ class PatientSearch:
             matching_charts = await self._charts.open_many(
                 requester, [chart.patient for chart in matching_charts]
             )
-        return SearchScope([*open_charts, *matching_charts])
+            matching_charts = await self._directory.identified(requester, matching_charts)
+        charts = [*open_charts, *matching_charts]
+        return SearchScope(
+            await self._without_retired(requester, charts, patient_criteria) if is_direct else charts
+        )
+
+    async def _without_retired(
+        self, requester: FhirRequester, charts: Sequence[OpenChart], patient_criteria: Sequence[Criterion]
+    ) -> list[OpenChart]:
+        """Leave out a merged account if the surviving account matches too, so that the person is found once."""
+        survivors = await self._directory.survivors(requester, [chart.patient for chart in charts])
+        replacing_accounts = {survivor for account, survivor in survivors.items() if survivor != account}
+        matching_survivors = {
+            chart.patient
+            for chart in charts
+            if chart.patient in replacing_accounts and _has_match(chart, patient_criteria)
+        }
+        return [
+            chart
+            for chart in charts
+            if chart.patient in matching_survivors or survivors[chart.patient] not in matching_survivors
+        ]
 
     def restricted(self, page: Page) -> Page:
         """If a Patient search requests identifier domains, remove all other identifiers from its results."""
@@ -107,8 +130,10 @@ class PatientSearch:
         patient_criteria: Sequence[Criterion],
         criteria: PatientCriteria,
         open_charts: Sequence[OpenChart],
-    ) -> list[OpenChart]:
-        """Return the demographics of the matching or unreadable patients whose charts are not open."""
+    ) -> tuple[list[OpenChart], list[OpenChart]]:
+        """Return the open charts, and the demographics of the other matching or unreadable patients. The candidates
+        among both have the identifiers of their merged accounts.
+        """
         try:
             candidate_patients = await self._directory.candidates(requester, criteria, open_charts)
         except Refused as refusal:
@@ -122,9 +147,16 @@ class PatientSearch:
                 raise
         unopened_patients = sorted(set(candidate_patients).difference(chart.patient for chart in open_charts))
         charts = await self._directory.demographics(requester, unopened_patients)
-        return await asyncio.to_thread(
+        open_candidates = [chart for chart in open_charts if chart.patient in candidate_patients]
+        identified_charts = {
+            chart.patient: chart
+            for chart in await self._directory.identified(requester, [*open_candidates, *charts])
+        }
+        charts = [identified_charts[chart.patient] for chart in charts]
+        matching_charts = await asyncio.to_thread(
             lambda: [chart for chart in charts if chart.is_incomplete or _has_match(chart, patient_criteria)]
         )
+        return [identified_charts.get(chart.patient, chart) for chart in open_charts], matching_charts
 
     async def _require_domains(
         self, requester: FhirRequester, domains: set[str], open_charts: Sequence[OpenChart]

@@ -67,6 +67,8 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "identity.key_not_authorised": ErrorStatus(401, "login"),
     "identity.session_over": ErrorStatus(401, "login"),
     "identity.suspended": ErrorStatus(401, "login"),
+    "merge.conflict": ErrorStatus(409, "conflict"),
+    "merge.unknown": ErrorStatus(404, "not-found"),
     "review.full": UNAVAILABLE,
     "review.not_a_reviewer": ErrorStatus(403, "forbidden"),
     "review.unknown_item": ErrorStatus(404, "not-found"),

@@ -22,6 +22,7 @@ from consilium.formats import strict
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import link_warnings
+from consilium.gateway.charts.merged import joined, with_merged
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PREFIX, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
@@ -40,6 +41,7 @@ from consilium.gateway.rest.authentication import (
     requester_practitioner,
 )
 from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.paging import page_of
 from consilium.gateway.rest.parameters import OperationParameters, prefer_values, read_parameters
 from consilium.gateway.rest.responses import JSON, SUBSET, attachment, fhir_response, format_of, http_date
@@ -133,7 +135,10 @@ class _Reader:
             searched_types=frozenset() if PROVENANCE in types else types,
             accepts_incomplete="wait=0" in prefer_values(request),
         )
-        chart = await charts_of(request, self._charts).open(reader, chart_of(request.match_info["id"]))
+        charts = charts_of(request, self._charts)
+        chart = await charts.open(reader, chart_of(request.match_info["id"]))
+        person_charts = await with_merged(charts, request.app[GATE], reader, chart)
+        chart = joined(person_charts)
         base = base_of(request)
         filtered_entries = await asyncio.to_thread(
             lambda: list(_filter_entries(chart, parameters))
@@ -145,7 +150,7 @@ class _Reader:
             raise Refused("gateway.bad_request", f"_sort={order[:100]}: only {NEWEST_FIRST} is supported")
         page, next_url = page_of(request, parameters, readable_entries)
         entries = [*(bundle_entry(entry, base) for entry in page), *ignored_entries(parameters.ignored)]
-        entries += await link_warnings(requester, chart)
+        entries += await link_warnings(request.app[GATE], requester, *person_charts)
         bundle = searchset(
             entries, self_of(request), len(readable_entries), next_url, is_incomplete=chart.is_incomplete
         )

@@ -54,6 +54,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/fhir/Patient/{patient}/{type}",
         "/fhir/Provenance/{id}/$receipt",
         "/staff/charts/{patient}",
+        "/staff/moves/{patient}/{record}",
     ),
     OperationClass.WRITE: (
         "POST /fhir",
@@ -79,6 +80,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "DELETE /fhir/Consent/{id}",
         "DELETE /fhir/Group/{id}",
         "DELETE /fhir/List/{id}",
+        "/staff/moves/{patient}",
     ),
     OperationClass.EXPORT: (
         "/fhir/Group/{id}/$export",
@@ -115,6 +117,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/fhir/AuditEvent/{id}",
         "/fhir/AuditEvent/{id}/$receipt",
     ),
+    OperationClass.MERGE: ("/staff/merges", "/staff/merges/{patient}/{other}", "/staff/merges/{number}/undo"),
     OperationClass.REVIEW: ("/staff/review", "/staff/review/{number}"),
 }
 ROUTE_CLASSES: Final = {route: kind for kind, routes in _ROUTES_BY_CLASS.items() for route in routes}

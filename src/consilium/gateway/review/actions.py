@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consilium.ingest.review import items
@@ -15,6 +16,17 @@ REPLAY: Final = "replay"
 DISCARD: Final = "discard"
 ACCEPT: Final = "accept"
 DECLINE: Final = "decline"
+
+
+@dataclass(frozen=True, slots=True)
+class Reviewer:
+    """The person who decides. `practitioner` is their ledger id if they have logged in at the portal."""
+
+    name: str
+    practitioner: bytes | None = None
+
+    def __str__(self) -> str:
+        return self.name if self.practitioner is None else f"{self.name} ({self.practitioner.hex()})"
 
 
 class Confirmed(NamedTuple):

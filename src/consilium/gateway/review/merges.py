@@ -8,6 +8,7 @@ from typing import Any, Final, Literal, cast
 from consilium.client.session import Session
 from consilium.database import wallet_folder
 from consilium.gateway.review.actions import Confirmed
+from consilium.gateway.review.merge_service import MergeService
 from consilium.gateway.shared.managed_links import managed_links
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import build_command
@@ -15,7 +16,8 @@ from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.review.findings import ASSERTION, SIDES
 from consilium.ingest.review.items import Item
 from consilium.ingest.review.store import ReviewQueue
-from consilium.ingest.validation.patient_identifiers import record_number_keys, says_who
+from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ledger.errors import Refused
 
 _REMAINING: Final = {
     "one": "The link needs the signature of the patient or of a second institution.",
@@ -60,11 +62,13 @@ def describe(queue: ReviewQueue, review_item: Item) -> dict[str, Any]:
     }
 
 
-async def apply(queue: ReviewQueue, session: Session, review_item: Item) -> Confirmed:
+async def apply(
+    queue: ReviewQueue, session: Session, review_item: Item, service: MergeService, reason: str
+) -> Confirmed:
     """Apply the parts of a merge that the institution can do alone, and report the remaining steps. It is idempotent.
 
-    A link between two accounts needs the signature of the patient or of a second institution. The item therefore
-    stays open until the accounts are linked and it is confirmed again.
+    Two accounts are merged at this institution at once. A link for the whole network needs the signature of the
+    patient or of a second institution, so the item stays open until they are linked and it is confirmed again.
     """
     accounts_per_side = await asyncio.to_thread(sides_of, queue, review_item)
     accounts = list(dict.fromkeys(account for side in accounts_per_side for account in side))
@@ -72,11 +76,17 @@ async def apply(queue: ReviewQueue, session: Session, review_item: Item) -> Conf
     if not accounts:
         return Confirmed("Neither patient has an account, so nothing was changed.", is_complete=True)
     if assertion == "one" and len(accounts) == 1:
-        await asyncio.to_thread(_add_numbers, queue, review_item, accounts[0])
+        await service.merge_numbers(accounts[0], _record_numbers(queue, review_item), reason)
         return Confirmed(f"Both record numbers lead to account {accounts[0].hex()}.", is_complete=True)
+    is_pair = (
+        assertion != "moved" and len(accounts) == 2 and all(len(side) == 1 for side in accounts_per_side)
+    )
+    local_result = await _change_merge(service, assertion, accounts, reason) if is_pair else ""
     is_linked = await _is_linked(queue, session, accounts) if assertion != "moved" else None
     if is_linked is (assertion == "one"):
-        return Confirmed(f"The accounts are {'linked' if is_linked else 'not linked'}.", is_complete=True)
+        return Confirmed(
+            f"{local_result}The accounts are {'linked' if is_linked else 'not linked'}.", is_complete=True
+        )
     config = queue.database.config
     merge_assertion = MergeAssertion(cast("Literal['one', 'two', 'moved']", assertion), (), ())
     command_line = config and build_command(
@@ -84,7 +94,8 @@ async def apply(queue: ReviewQueue, session: Session, review_item: Item) -> Conf
     )
     next_step = "discard the item" if is_linked is None else "confirm it again"
     return Confirmed(
-        f"{_REMAINING[assertion]} An operator runs `{command_line or _COMMANDS[assertion]}`. Then {next_step}."
+        f"{local_result}{_REMAINING[assertion]} "
+        f"An operator runs `{command_line or _COMMANDS[assertion]}`. Then {next_step}."
     )
 
 
@@ -95,16 +106,29 @@ async def _is_linked(queue: ReviewQueue, session: Session, accounts: list[bytes]
     return all(is_linked_per_wallet) if is_linked_per_wallet else None
 
 
-def _add_numbers(queue: ReviewQueue, review_item: Item, account: bytes) -> None:
-    """Register both patients' record numbers for the only existing account, so that later messages reach it."""
-    journal = IntakeJournal(queue.database)
+def _record_numbers(queue: ReviewQueue, review_item: Item) -> list[dict[str, Any]]:
+    """Return the record numbers of both patients. Those of the retired patient are marked as old."""
+    surviving_identifiers, retired_identifiers = review_item.description.identifiers
     identifiers = [
-        identifier
-        for side in review_item.description.identifiers
-        for identifier in side
-        if record_number_keys([identifier], queue.systems)
+        *surviving_identifiers,
+        *({**identifier, "use": "old"} for identifier in retired_identifiers),
     ]
-    if (known_patient := journal.find_person(account)) is not None:
-        journal.note_known(
-            known_patient._replace(numbers=says_who({"identifier": identifiers}, None, queue.systems).all)
+    return [identifier for identifier in identifiers if record_number_keys([identifier], queue.systems)]
+
+
+async def _change_merge(service: MergeService, assertion: str, accounts: list[bytes], reason: str) -> str:
+    """Merge two accounts at this institution, or undo their merge, and return a sentence about the result."""
+    patients = [await service.patient_of(account) for account in accounts]
+    if assertion == "one":
+        if patients[0].survivor != patients[1].survivor:
+            await service.merge(patients[0].survivor, patients[1].survivor, reason)
+        return "The accounts are merged at this institution. "
+    for merge in patients[0].merges:
+        if set(merge.accounts) == set(accounts):
+            await service.undo(merge.number, reason)
+            return "The merge at this institution is undone. "
+    if patients[0].survivor == patients[1].survivor:
+        raise Refused(
+            "merge.conflict", "the accounts are merged through a third, so undo one of those merges first"
         )
+    return ""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from typing import Any, Final
 
 from consilium.client.notifications import notify
@@ -27,8 +26,10 @@ from consilium.gateway.review.actions import (
     REJECT,
     REPLAY,
     Confirmed,
+    Reviewer as Reviewer,
     actions_of,
 )
+from consilium.gateway.review.merge_service import MergeService
 from consilium.gateway.review.replay import Replayer
 from consilium.ingest import enrolment
 from consilium.ingest.matching.patient_matching import REASON_CHARS_MAX
@@ -41,21 +42,10 @@ from consilium.runtime.clock import wall_ms
 
 LOCK_TIMEOUT_S: Final = 20.0
 
-Confirmation = Callable[[ReviewQueue, Session, Item], Awaitable[Confirmed]]
-"""Applies what an item proposes. It must be idempotent."""
+Confirmation = Callable[[ReviewQueue, Session, Item, MergeService, str], Awaitable[Confirmed]]
+"""Applies what an item proposes. The last argument is the reviewer's reason. It must be idempotent."""
 CONFIRMATIONS: Final[Mapping[str, Confirmation]] = {items.MERGE: merges.apply}
 """The kinds of item that a person confirms or rejects, instead of replaying them."""
-
-
-@dataclass(frozen=True, slots=True)
-class Reviewer:
-    """The person who decides. `practitioner` is their ledger id if they have logged in at the portal."""
-
-    name: str
-    practitioner: bytes | None = None
-
-    def __str__(self) -> str:
-        return self.name if self.practitioner is None else f"{self.name} ({self.practitioner.hex()})"
 
 
 class ReviewService:
@@ -108,7 +98,12 @@ class ReviewService:
     async def confirm(self, item_number: int, reason: str, session: Session) -> Item:
         """Apply what an item proposes, such as a merge, and close the item if nothing remains to be done."""
         async with self._deciding(item_number, CONFIRM, reason) as review_item:
-            confirmation = await CONFIRMATIONS[review_item.kind](self._queue, session, review_item)
+            service = await self._database.query(
+                MergeService, self._queue, session, self._reviewer, self._audit
+            )
+            confirmation = await CONFIRMATIONS[review_item.kind](
+                self._queue, session, review_item, service, reason
+            )
             state = State.RESOLVED if confirmation.is_complete else State.OPEN
             return await self._decide(item_number, CONFIRM, reason, confirmation.outcome, state=state)
 

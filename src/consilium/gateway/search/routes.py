@@ -32,6 +32,7 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, chart_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.request_limits import check_texts
 from consilium.gateway.rest.responses import FORM_FORMAT, fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
@@ -220,7 +221,7 @@ class _Searcher:
         page = finder.restricted(page) if finder and requester.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
         if len(charts) == 1:
-            warnings = [*warnings, *await link_warnings(requester, *charts)]
+            warnings = [*warnings, *await link_warnings(request.app[GATE], requester, *charts)]
         return await fhir_response(
             request, bundle_of(page, base, search_url, cursor, is_incomplete=is_incomplete, warnings=warnings)
         )

@@ -31,14 +31,18 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.ingredients import ingredients_by_entry
 from consilium.gateway.charts.links import readable_links
+from consilium.gateway.charts.merged import NOT_OPENED, joined
 from consilium.gateway.charts.openings import SUMMARY_TYPES
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.ledger_limits import Limit
+from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.parameters import prefer_values
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.rest.values import private_json_response, read_value
@@ -76,22 +80,20 @@ def routes(
             await person(request, token_resolver),
             bytes.fromhex(request.match_info["patient"]),
         )
-        if shared_charts is not None:
-            await opened_anywhere(shared_charts, replace(requester, patient=patient), lambda chart: True)
-        displayed_chart = next(
-            (
-                candidate_chart
-                for candidate_chart in charts.opened(requester)
-                if candidate_chart.patient == patient
-            ),
-            None,
-        )
-        if displayed_chart is not None and (senders := request.app.get(SENDERS)) is not None:
-            displayed_chart = await senders.writes.with_filed(requester, displayed_chart)
+        accounts = [patient, *await request.app[GATE].merged_accounts(requester, patient)]
+        for account in accounts:
+            if shared_charts is not None:
+                await opened_anywhere(shared_charts, replace(requester, patient=account), lambda chart: True)
+        open_charts = {chart.patient: chart for chart in reversed(charts.opened(requester))}
+        displayed_charts = [open_charts[account] for account in accounts if account in open_charts]
+        if (senders := request.app.get(SENDERS)) is not None:
+            displayed_charts = [
+                await senders.writes.with_filed(requester, chart) for chart in displayed_charts
+            ]
         return private_json_response(
             {
-                "mark": chart_fingerprint(displayed_chart) if displayed_chart else "",
-                "outdated": charts.has_news(requester, patient),
+                "mark": chart_fingerprint(joined(displayed_charts)) if patient in open_charts else "",
+                "outdated": any(charts.has_news(requester, account) for account in accounts),
                 "connected": charts.is_receiving_events,
             }
         )
@@ -129,19 +131,27 @@ def routes(
         is_limited = not requester.access.may_read_everything
         if chart_read is not None and is_limited:
             chart_read = await _within_roles(chart_read, requester)
-        linked_accounts = await readable_links(requester, chart_read.chart) if chart_read else []
         is_closed = chart_read is None
         chart_read = await _with_filed(request, requester, patient, chart_read)
+        gate = request.app[GATE]
+        merged_reads = [] if chart_read is None else await open_merged(request, reader, patient)
+        own_chart = chart_read.chart if chart_read else OpenChart(patient, [], 0)
+        linked_accounts = await readable_links(
+            gate, requester, own_chart, *(read.chart for read in merged_reads)
+        )
+        if is_closed and linked_accounts and await gate.hidden_patients(requester, [patient]):
+            linked_accounts = []
+        merged_limit = await gate.merged_limit(requester, patient)
+        coverage = _coverages([scope, *(read.scope for read in merged_reads)], is_limited, merged_limit)
+        if chart_read is not None and merged_reads:
+            chart_read = _joined_read([chart_read, *merged_reads])
         drug_tables = await tables.current() if tables else None
         return private_json_response(
             {
                 **await asyncio.to_thread(
                     _contents, chart_read, institution, drug_tables, classification_table or network_table()
                 ),
-                "scope": {
-                    "general": _coverage(scope, scope.general, is_limited),
-                    "sensitive": _coverage(scope, scope.sensitive, is_limited),
-                },
+                "scope": coverage,
                 "incomplete": is_unreachable
                 or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
                 **({"lost": True} if chart_read is not None and chart_read.chart.has_lost_records else {}),
@@ -152,6 +162,26 @@ def routes(
                 "write_basis": await _has_write_basis(session, institution, patient),
             }
         )
+
+    async def open_merged(request: web.Request, reader: FhirRequester, patient: bytes) -> list[ReadChart]:
+        """Open the merged accounts that the reader may read, without a request that the ledger would refuse."""
+        chart_reads = []
+        for account in await request.app[GATE].joined_accounts(reader, patient):
+            chart_read = None
+            try:
+                chart_read = await charts.reload(
+                    replace(reader, automated=True), account, permitted_only=True
+                )
+            except Refused as refusal:
+                if refusal.code not in NOT_OPENED:
+                    raise
+            if shared_charts is not None and chart_read is not None:
+                await shared_charts.record(reader, [chart_read.chart])
+            if chart_read is not None and not reader.access.may_read_everything:
+                chart_read = await _within_roles(chart_read, reader)
+            if chart_read is not None:
+                chart_reads.append(await _with_filed(request, reader, account, chart_read) or chart_read)
+        return chart_reads
 
     path = f"{ROOT}/charts/{{patient:[0-9a-f]{{32}}}}"
     return [web.get(path, status), web.post(path, open_chart)]
@@ -168,6 +198,17 @@ def chart_fingerprint(chart: OpenChart) -> str:
     ):
         digest.update(version_line.encode())
     return digest.hexdigest()
+
+
+def _joined_read(chart_reads: Sequence[ReadChart]) -> ReadChart:
+    return replace(
+        chart_reads[0],
+        chart=joined([chart_read.chart for chart_read in chart_reads]),
+        is_behind=any(chart_read.is_behind for chart_read in chart_reads),
+        failed=frozenset().union(*(chart_read.failed for chart_read in chart_reads)),
+        large=[record for chart_read in chart_reads for record in chart_read.large],
+        sensitive=frozenset().union(*(chart_read.sensitive for chart_read in chart_reads)),
+    )
 
 
 def _progress(chart_read: ReadChart | None) -> dict[str, bool]:
@@ -233,11 +274,21 @@ async def _within_roles(chart_read: ReadChart, requester: FhirRequester) -> Read
 async def _with_filed(
     request: web.Request, requester: FhirRequester, patient: bytes, chart_read: ReadChart | None
 ) -> ReadChart | None:
-    """Add the entries that wait for their batch. The institution sees them even if the rest of the chart is closed."""
+    """Add the entries that wait for their batch. The institution sees them even if the rest of the chart is closed.
+
+    The result also lacks the records that a block in a merged account covers.
+    """
     if (senders := request.app.get(SENDERS)) is None or not covers_patient(requester, patient):
         return chart_read
     recorded_chart = chart_read.chart if chart_read else OpenChart(patient, [placeholder_patient(patient)], 0)
     chart = await senders.writes.with_filed(requester, recorded_chart)
+    if chart_read is not None and await request.app[GATE].merged_limit(requester, patient):
+        record_ids = [*chart_read.sensitive, *(large_record.record for large_record in chart_read.large)]
+        blocked_ids = await request.app[GATE].forbidden_records(requester, patient, record_ids)
+        large_records = [record for record in chart_read.large if record.record not in blocked_ids]
+        chart_read = replace(
+            chart_read, chart=chart, sensitive=chart_read.sensitive - blocked_ids, large=large_records
+        )
     recorded_ids = {entry.record for entry in recorded_chart}
     filed_entries = [entry for entry in chart if entry.record not in recorded_ids]
     if not filed_entries:
@@ -249,6 +300,23 @@ async def _with_filed(
         request_facts.report_chart(patient, has_general_records=False)
         return ReadChart(chart, (), sensitive=sensitive_ids)
     return replace(chart_read, chart=chart, sensitive=chart_read.sensitive | sensitive_ids)
+
+
+def _coverages(
+    scopes: Sequence[Scope], is_limited_by_roles: bool, merged_limit: Limit | None
+) -> dict[str, str]:
+    """Say how much of the general and the sensitive records the reader may read in all of a patient's accounts."""
+    is_general_blocked = merged_limit is not None and merged_limit.institution_block == Extent.ALL
+    levels_by_kind = {
+        "general": {
+            _coverage(scope, scope.general, is_limited_by_roles or is_general_blocked) for scope in scopes
+        },
+        "sensitive": {
+            _coverage(scope, scope.sensitive, is_limited_by_roles or merged_limit is not None)
+            for scope in scopes
+        },
+    }
+    return {kind: levels.pop() if len(levels) == 1 else "some" for kind, levels in levels_by_kind.items()}
 
 
 def _coverage(scope: Scope, compartments: Sequence[bytes], is_limited_by_roles: bool) -> str:

@@ -29,6 +29,7 @@ from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.criteria import PatientCriteria
 from consilium.gateway.ihe.directory import PatientDirectory
+from consilium.gateway.ihe.identity_feed import survivors_of
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.shared.managed_links import managed_links
@@ -102,6 +103,7 @@ class StaffPatientSearch:
             if not (accounts := await self._candidates(requester, search_text)):
                 raise
         charts = await self._directory.demographics(requester, accounts, current_only=True)
+        charts = await self._directory.identified(requester, charts)
         entries = await self._released(requester, [entry for chart in charts for entry in chart])
         matches = await asyncio.to_thread(_ranked_matches, entries, search_text, exact_text)
         # The node has logged the read of every candidate, also of one whose outdated term no longer matches.
@@ -202,7 +204,7 @@ def _ranked_matches(
     for account, resources in resources_by_account.items():
         terms = {term for resource in resources for term in terms_of(resource)}
         if account == search_text.account or search_text.matches(terms):
-            is_inactive = resources[0].get("active") is False
+            is_inactive = resources[0].get("active") is False or bool(survivors_of(resources[0]))
             ranks[account] = (
                 not exact_text.matches(terms),
                 is_inactive,

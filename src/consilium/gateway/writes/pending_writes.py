@@ -16,6 +16,7 @@ import msgspec
 
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.merged import without_blocked
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import chart_holding
 from consilium.gateway.core import request_facts
@@ -135,6 +136,8 @@ class PendingWrites:
     async def _with_versions(
         self, requester: FhirRequester, chart: OpenChart, writer: bytes | None
     ) -> OpenChart:
+        if self._gate is not None:
+            chart = await without_blocked(self._gate, requester, chart)
         accepted_versions = await self._unrecorded_versions(chart)
         missing_versions = await self._missing_versions(
             chart, [version for version in accepted_versions if version.writer == writer]

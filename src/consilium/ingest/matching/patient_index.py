@@ -31,6 +31,14 @@ def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: b
             transaction.insert_new(TERMS, [{"term": term_hash, "patient": patient} for term_hash in hashes])
 
 
+def add_identifiers(
+    transaction: DatabaseTransaction, patient: PatientRef, identifiers: Sequence[Mapping[str, object]]
+) -> None:
+    """Index identifiers that are in none of the account's Patient resources."""
+    hashes = _hash_terms(transaction.database, terms_of({"identifier": list(identifiers)}))
+    transaction.insert_new(TERMS, [{"term": term_hash, "patient": patient} for term_hash in hashes])
+
+
 def add_recorded(database: Database, account: bytes, resources_by_id: Mapping[bytes, bytes]) -> None:
     """Durably index an account's Patient records, the newest first, unless the account has been erased meanwhile."""
     patient = database.patient_ref(account)

@@ -24,6 +24,8 @@ CORRECTION_REQUEST: Final = "correction-request"
 """A patient or a guardian asks the institution to correct one of its records."""
 DEATH_CONFLICT: Final = "death-conflict"
 """Staff have checked in a patient who is recorded as dead."""
+MERGE_UNDONE: Final = "merge-undone"
+"""Staff have undone a merge, so the records that arrived during it may be in the wrong chart."""
 KINDS: Final = (
     IDENTITY_CONFLICT,
     MERGE,
@@ -32,6 +34,7 @@ KINDS: Final = (
     NOT_RECORDED,
     CORRECTION_REQUEST,
     DEATH_CONFLICT,
+    MERGE_UNDONE,
 )
 
 # An original's format selects the code that replays it.

@@ -11,6 +11,8 @@ from dataclasses import replace
 import pytest
 
 from consilium.client.operations.charts import linking
+from consilium.gateway.review.actions import Reviewer
+from consilium.gateway.review.merge_service import MergeService
 from consilium.gateway.review.redirection import redirected
 from consilium.ingest import backlog
 from consilium.ingest.queue.api import Change
@@ -205,3 +207,24 @@ async def test_the_backlog_counts_items_and_stuck_writes(opened, monkeypatch):  
         assert (fresh.review.kinds, fresh.pending, fresh.stuck) == ({items.MERGE: 1}, 1, 0)
         monkeypatch.setattr(backlog, "wall_ms", lambda: wall_ms() + 2 * backlog.STUCK_AFTER_MS)
         assert backlog.backlog_of(hospital.database.config) == replace(fresh, stuck=1)
+
+
+async def test_a_confirmed_merge_of_two_accounts_takes_effect_at_once_and_an_unlink_undoes_it(office):
+    nora, ines = await office.admit(NORA), await office.admit(INES)
+    merges = MergeService(office.queue, office.session, Reviewer("Ann"), None)
+    await office.send(message("ADT^A40", f"MRG|{INES[3]}", person=NORA))
+    await office.service.confirm(1, "Same card", office.session)
+    assert (await merges.patient_of(ines)).accounts == (nora, ines)
+    await office.send(message("ADT^A37", f"PID|2||{INES[3]}", person=NORA, number=2))
+    await office.service.confirm(2, "They are sisters", office.session)
+    assert (await merges.patient_of(ines)).accounts == (ines,)
+
+
+async def test_after_an_undo_a_merged_number_no_longer_reaches_the_account(office):
+    await office.admit(NORA)
+    renumbered = NORA | {3: "60417^^^ELM^MR"}
+    await office.send(message("ADT^A40", f"MRG|{NORA[3]}", person=renumbered))
+    await office.service.confirm(1, "Admissions merged them", office.session)
+    await MergeService(office.queue, office.session, Reviewer("Ann"), None).undo(1, "They are two people")
+    await office.send(result(person=renumbered))
+    assert len(list(office.wallets.accounts())) == 2

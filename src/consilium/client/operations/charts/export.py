@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
@@ -55,6 +56,10 @@ PURPOSE: Final = "PATRQT"
 _DOWNLOADS: Final = "downloads"
 _UNFINISHED: Final = Refused("export.incomplete", "its author had not finished recording it")
 _LINKED: Final = Refused("export.incomplete", "it is linked to this account, and needs its own export")
+_MERGED: Final = Refused(
+    "export.incomplete", "staff have merged it with this account, and it needs its own export"
+)
+_ACCOUNT_ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
 async def create(
@@ -402,6 +407,15 @@ class _Exporter:
                 responses.errors[institution] = refusal
         for institution, error in responses.errors.items():
             self._omit("applications", institution, error)
+        named_accounts = {omission.subject for omission in self._omissions if omission.part == "account"}
+        merged_accounts = {
+            str(data_item.value.get("account"))
+            for data_items in responses.items.values()
+            for data_item in data_items
+            if data_item.application == "merges" and isinstance(data_item.value, dict)
+        }
+        for account in sorted(filter(_ACCOUNT_ID.fullmatch, merged_accounts - named_accounts)):
+            self._omit("account", bytes.fromhex(account), _MERGED)
         return exported_items
 
     async def _disclosures(self) -> list[object]:

@@ -25,6 +25,7 @@ from consilium.client.rpc.disclosure_log import (
     DataItem,
     Disclosure,
     LoggedValue,
+    MergedAccount,
     PageValue,
     Part,
     ProvedDisclosure,
@@ -227,6 +228,21 @@ async def data_of(session: Session) -> Collected[DataItem]:
         The items of each institution, such as claims and device readings. Nothing proves that they are accurate.
     """
     return await _collect(session, "data", DataItem)
+
+
+async def merged_accounts_of(session: Session) -> Collected[MergedAccount]:
+    """Ask every member which accounts its staff have merged with that of the session's patient.
+
+    Returns:
+        The accounts that each institution reports. A member of an earlier release has no merges, and is left out.
+    """
+    responses = await _collect(session, "merges", MergedAccount)
+    errors = {
+        institution: error
+        for institution, error in responses.errors.items()
+        if error.code not in ("rpc.invalid_params", "rpc.unknown_method")
+    }
+    return Collected(responses.items, errors)
 
 
 async def conditions_of(session: Session, consent: bytes) -> Sequence[Condition]:

@@ -66,6 +66,7 @@ class _Run:
     requester: FhirRequester
     export_request: ExportRequest
     begun_ms: int
+    gate: Gate
     external_patients: set[bytes] = field(default_factory=set)
     external_until_ms: int | None = None
     is_external_revoked: bool = False
@@ -117,7 +118,7 @@ class Exports:
             warnings=export_request.warnings,
         )
         await self._database.run(self._store.add, export, export_request)
-        self._start(_Run(export.run, requester, export_request, export.begun_ms))
+        self._start(_Run(export.run, requester, export_request, export.begun_ms, gate))
         return export
 
     async def find(self, requester: FhirRequester, export_id: str, gate: Gate) -> Export:
@@ -145,7 +146,7 @@ class Exports:
         )
         if may_restart and (restarted_job := await self._database.run(self._store.restart, export_id)):
             export, export_request = restarted_job
-            self._start(_Run(export.run, requester, export_request, export.begun_ms))
+            self._start(_Run(export.run, requester, export_request, export.begun_ms, gate))
         return export
 
     def may_fetch(self, requester: FhirRequester, export: Export, file_name: str) -> bool:
@@ -302,10 +303,10 @@ class Exports:
             ),
         )
         processed_count, is_incomplete = 0, False
-        linked_accounts = LinkedAccounts(run.requester)
+        linked_accounts = LinkedAccounts(run.gate, run.requester)
         unopened_patients = dict.fromkeys(covered_patients(run.requester, run.export_request.patients))
         async for chart_batch in open_readable_charts(
-            self._charts, run.requester, run.export_request.patients
+            self._charts, run.gate, run.requester, run.export_request.patients
         ):
             # Register the charts before any await, so that no revocation is missed.
             external_patients = [chart.patient for chart in chart_batch if _register_external(run, chart)]

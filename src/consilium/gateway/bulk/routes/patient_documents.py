@@ -15,6 +15,7 @@ from consilium.gateway.bulk.docref import SUMMARY_PREFIX, documents, has_summary
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.summary.document import PROFILES, summarize
 from consilium.gateway.charts.links import link_notices, link_warnings
+from consilium.gateway.charts.merged import joined, with_merged
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.token_limits import (
     may_read,
@@ -22,6 +23,7 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.gateway.rest.addresses import ID, ROOT, base_of, chart_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.rest.parameters import OperationParameters, read_parameters
 from consilium.gateway.rest.responses import fhir_response
@@ -52,9 +54,10 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
         requester = await dependencies.authenticate(request, "r", "Patient")
         parameters = await read_parameters(request, {"profile"})
         _require_supported_profile(parameters)
-        chart = await charts_of(request, dependencies.charts).open(
-            requester, chart_of(request.match_info["id"])
-        )
+        charts, gate = charts_of(request, dependencies.charts), request.app[GATE]
+        chart = await charts.open(requester, chart_of(request.match_info["id"]))
+        person_charts = await with_merged(charts, gate, requester, chart)
+        chart = await asyncio.to_thread(joined, person_charts, has_one_subject=True)
         for entry in chart:  # The narrative may quote any readable resource.
             if may_read(requester, entry.type):
                 declare_entry(entry)
@@ -65,7 +68,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             generated_ms=dependencies.clock_ms(),
             names=dependencies.names(),
             tables=await dependencies.tables.current() if dependencies.tables else None,
-            notices=await link_notices(requester, chart),
+            notices=await link_notices(gate, requester, *person_charts),
             may_read=lambda resource_type: may_read(requester, resource_type),
         )
         return await fhir_response(request, document)
@@ -97,7 +100,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
         bundle_entries = [
             *entries,
             *ignored_entries(parameters.ignored),
-            *await link_warnings(requester, chart),
+            *await link_warnings(request.app[GATE], requester, chart),
         ]
         bundle = searchset(bundle_entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)

@@ -109,6 +109,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
             patients = await patients_on(dependencies, lists, list_type, request.match_info["id"])
             chart_entries, is_incomplete, linked_accounts = await entries_of(
                 dependencies.charts,
+                request.app[GATE],
                 requester,
                 patients,
                 lambda chart_entry: (

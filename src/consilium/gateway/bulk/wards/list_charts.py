@@ -11,7 +11,9 @@ from typing import Final
 
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import LinkedAccounts
+from consilium.gateway.charts.merged import without_blocked
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
     covered_patients,
 )
@@ -25,7 +27,7 @@ BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 async def open_readable_charts(
-    charts: Charts, requester: FhirRequester, patients: Sequence[bytes]
+    charts: Charts, gate: Gate, requester: FhirRequester, patients: Sequence[bytes]
 ) -> AsyncIterator[list[OpenChart]]:
     """Yield the charts that the requester may read, in batches and in list order.
 
@@ -33,11 +35,23 @@ async def open_readable_charts(
     """
     patients_in_scope = covered_patients(requester, patients)
     for start in range(0, len(patients_in_scope), OPENED_AT_ONCE):
-        yield await charts.open_many(requester, patients_in_scope[start : start + OPENED_AT_ONCE])
+        batch = await charts.open_many(requester, patients_in_scope[start : start + OPENED_AT_ONCE])
+        # The ledger has opened these charts, but it knows no block that reaches them through a merge.
+        merged_accounts = await gate.merged_patients(requester, [chart.patient for chart in batch])
+        hidden_accounts = await gate.hidden_patients(requester, merged_accounts) if merged_accounts else set()
+        yield [
+            await without_blocked(gate, requester, chart) if chart.patient in merged_accounts else chart
+            for chart in batch
+            if chart.patient not in hidden_accounts
+        ]
 
 
 async def entries_of(
-    charts: Charts, requester: FhirRequester, patients: Sequence[bytes], predicate: Callable[[Entry], bool]
+    charts: Charts,
+    gate: Gate,
+    requester: FhirRequester,
+    patients: Sequence[bytes],
+    predicate: Callable[[Entry], bool],
 ) -> tuple[list[Entry], bool, list[bytes]]:
     """Return the entries of these charts that `predicate` accepts, whether any chart is incomplete, and the
     linked accounts that were not opened.
@@ -46,8 +60,8 @@ async def entries_of(
     """
     entries: list[Entry] = []
     size_bytes, is_incomplete = 0, False
-    linked_accounts = LinkedAccounts(requester)
-    async for chart_batch in open_readable_charts(charts, requester, patients):
+    linked_accounts = LinkedAccounts(gate, requester)
+    async for chart_batch in open_readable_charts(charts, gate, requester, patients):
         batch_entries = [
             chart_entry for chart in chart_batch for chart_entry in chart if predicate(chart_entry)
         ]
