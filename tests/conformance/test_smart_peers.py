@@ -13,12 +13,12 @@ import pytest
 from yarl import URL
 
 from consilium.appkit import LoggedInPatient, PatientProvider
+from consilium.formats.person_matching.traits import read_traits
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.smart.clients import Client, digest_secret
 from consilium.gateway.smart.keysets import Fetcher
 from consilium.gateway.smart.patient_logins import OpenIdPatientLogins
 from consilium.gateway.smart.store import Store
-from consilium.ingest.validation.demographics import read_traits
 from consilium.testkit.memory.network import code_of
 from tests.conformance.smart_gateway import LABORATORY, SECRET, smart_gateway
 from tests.unit.gateway.smart.hospital import MRN, Imported

@@ -2,15 +2,16 @@
 
     recorded = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
 
-This API is for programs that know the patient and hold their wallet, so it does not match patients. It runs
-`ingest.driver` without a journal. To recognise duplicates and versions, it reads the institution's records in the
-chart, and with `node` also what that node's journal knows.
+This API is for programs that know the patient and hold their wallet, so it does not search for them. It runs
+`ingest.driver` without a journal. For the identity check, and to recognise duplicates and versions, it reads the
+institution's records in the chart, and with `node` also what that node's journal knows.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, fields, replace
@@ -25,6 +26,9 @@ from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records as charts
+from consilium.formats.person_matching.check import check_identity
+from consilium.formats.person_matching.names import NAMES_MAX
+from consilium.formats.person_matching.traits import SALT_BYTES, Traits, joined, read_traits
 from consilium.ingest import enrolment
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.links import SourcedResource, named_classes
@@ -33,7 +37,8 @@ from consilium.ingest.classification.table import Table, extended_table, network
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
-from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines
+from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines, read_own_record
+from consilium.ingest.matching.registrations import source_of
 from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.validation.bundle import Bundle
@@ -82,6 +87,7 @@ async def import_bundle(
     again: bool = False,
     node: Path | None = None,
     screen_letters: bool = False,
+    confirm_person: bool = False,
 ) -> Recorded:
     """Import one patient's FHIR data as the session's institution.
 
@@ -98,8 +104,9 @@ async def import_bundle(
         classification: The contents of the institution's `classification_file`.
         screen_letters: Classify letters by their text, as the setting `[intake] screen_letters` does. You must tell
             patients with a standing consent yourself.
+        confirm_person: Skip the identity check, because a person has verified that the data is this patient's.
         earlier: `sensitive` from the patient's earlier imports.
-        again: Record every entry as new, without reading the chart for duplicates and earlier versions.
+        again: Record every entry as new, without reading the chart for duplicates, versions or the identity check.
         node: The folder of the institution's node. Pass it if other sources write to the same chart. The import then
             takes turns with them, skips resources that they have already deleted, and notes care and deaths.
 
@@ -137,6 +144,8 @@ async def import_bundle(
     async with _known_records(
         session, patient.identity, node, written, include_duplicates=again
     ) as existing_records:
+        if not (confirm_person or again):
+            await _require_same_person(session, parsed_bundle, existing_records)
         job = ChartImport(
             patient.identity,
             parsed_bundle,
@@ -161,6 +170,28 @@ async def import_bundle(
         corrected=linked_count,
         unapplied=tuple(f"{change.label}: no earlier record was changed" for change in changes.unresolved),
     )
+
+
+async def _require_same_person(
+    session: Session, bundle: Bundle, records_in_chart: Sequence[RecordFingerprint]
+) -> None:
+    """Raise Refused `bundle.another_patient` if a bundle fails the identity check against the chart's Patients."""
+    versions = [record for record in records_in_chart if record.kind == "Patient" and record.record]
+    traits, patient = Traits(secrets.token_bytes(SALT_BYTES)), json.loads(bundle.patient.raw)
+    is_own_patient = False
+    for position, version in enumerate(versions[-NAMES_MAX:]):
+        if (stored := await read_own_record(session, version.record)) is not None and stored.resource:
+            traits = joined(traits, read_traits(stored.resource, traits.salt))
+            if not position and not version.essence and "id" in patient:
+                is_own_patient = stored.resource.get("id") == patient["id"]
+    is_update = is_own_patient and source_of(bundle, is_own_patient=False) == "registration"
+    check = check_identity(traits, patient, source_of(bundle, is_own_patient=is_update))
+    if check.is_doubtful:
+        raise Refused(
+            "bundle.another_patient",
+            f"the chart's patient has another {' and '.join(check.differing)}. If it is the same person, "
+            "pass confirm_person=True",
+        )
 
 
 @asynccontextmanager

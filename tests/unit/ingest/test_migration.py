@@ -8,6 +8,7 @@ from contextlib import closing
 
 from consilium.appkit import plugins
 from consilium.client.crypto import boxes
+from consilium.formats.person_matching import traits as demographics
 from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus, source_name
 from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.ingest.matching.journal import (
@@ -19,7 +20,6 @@ from consilium.ingest.matching.journal import (
 )
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import Group, Inbox, QueuedPatient, Run, State
-from consilium.ingest.validation import demographics
 from consilium.ingest.validation.patient_identifiers import RecordNumber
 from tests.unit.ingest.journals import plaintext_in, rows_about, rows_of
 

@@ -15,6 +15,7 @@ from consilium.ingest.queue.patients import document
 from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
+from tests.unit.ingest.journals import journal_at
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.readers.cda import documents
 from tests.unit.ingest.sources import NORA, Sources, export, hl7, observation, person, report
@@ -91,10 +92,20 @@ def test_a_file_does_not_put_both_twins_into_one_chart(tmp_path, twins):
     reader = Reader()
     try:
         found = reader.read([path])
-        assert not found.parts
-        assert [problem.code for problem in found.outcomes[0].left_out.listed] == [
-            "bundle.person_differs"
-        ] * 2
+        assert [
+            [
+                json.loads(entry.raw)["valueQuantity"]["value"]
+                for entry in part.bundle.entries
+                if entry.resource_type == "Observation"
+            ]
+            for part in found.parts
+        ] == [[131], [140]]
+        matcher = PatientMatcher(
+            SimpleNamespace(find_account=lambda key: None), journal_at(tmp_path / "journal")
+        )
+        matcher.owner(found.parts[0])
+        with pytest.raises(Refused, match=r"bundle\.person_differs"):
+            matcher.owner(found.parts[1])
     finally:
         reader.close()
 

@@ -11,10 +11,18 @@ from typing import Any, Final
 NAMES_MAX: Final = 16
 """The maximum number of names compared per patient."""
 WORDS_MAX: Final = 12
-NEWBORN_WORDS: Final = frozenset(
-    {"baby", "babyboy", "babygirl", "boy", "girl", "infant", "newborn", "twin", "triplet", "bb", "bg"}
-)
-"""The words that stand in for the given name of a newborn."""
+NEWBORN_WORDS: Final[Mapping[str, str]] = {
+    **dict.fromkeys(("baby", "infant", "newborn", "twin", "triplet"), ""),
+    **dict.fromkeys(("babygirl", "girl", "bg"), "female"),
+    **dict.fromkeys(("babyboy", "boy", "bb"), "male"),
+}
+"""The words that stand in for the given name of a newborn, each with the sex that it states."""
+BIRTH_ORDER_WORDS: Final[Mapping[str, int]] = {
+    word: order
+    for order, words in enumerate(("a 1 one", "b 2 two", "c 3 three", "d 4 four"), 1)
+    for word in words.split()
+}
+"""The words that tell newborns of one birth apart, as in "Baby Girl B"."""
 NO_NAMES: Final = frozenset(
     {
         *("unknown", "unk", "unbekannt", "inconnu", "inconnue", "desconocido", "desconocida", "sconosciuto"),
@@ -34,6 +42,14 @@ _TITLES: Final = frozenset(
         *("mme", "mlle", "sr", "sra", "srta", "sig", "dott", "dhr", "mevr"),
     }
 )
+_SAFE_NICKNAMES: Final = (
+    "robert bob bobby rob, william bill billy, richard dick rick, james jim jimmy, thomas tom tommy, michael mike, "
+    "david dave, joseph joe, charles chuck, edward ed eddie, anthony tony, kenneth ken, ronald ron, timothy tim, "
+    "gregory greg, jeffrey jeff, matthew matt, benjamin ben, stephen steve, steven steve, douglas doug, "
+    "margaret peggy, elizabeth liz betty, susan sue, deborah debbie deb, barbara barb, rebecca becky, pamela pam, "
+    "jennifer jen, cynthia cindy, patricia patty trish, kimberly kim, victoria vicky"
+)
+"""Formal names with the nicknames that parents would not give to a sibling. Liam and William may be twins."""
 _GENERATIONS: Final = {
     **dict.fromkeys(("sr", "snr", "senior"), 1),
     **dict.fromkeys(("jr", "jnr", "junior", "ii", "2nd"), 2),
@@ -60,6 +76,11 @@ def generation_of(patient: Mapping[str, Any]) -> int:
     return 0
 
 
+def is_generation(suffix: str) -> bool:
+    """Return whether the suffix of a name is one such as Jr or III."""
+    return "".join(_split(suffix)) in _GENERATIONS
+
+
 def without_generation(words: list[str]) -> list[str]:
     """Return the words of a part of a name without a final Jr or III."""
     return words[:-1] if len(words) > 1 and words[-1] in _GENERATIONS else words
@@ -68,6 +89,17 @@ def without_generation(words: list[str]) -> list[str]:
 def formal_names(given_name: str) -> frozenset[str]:
     """Return a given name and the English names for which it is a nickname, such as `robert` for `bob`."""
     return frozenset({given_name, *_formal_names_by_nickname().get(given_name, ())})
+
+
+def safe_variants(given_name: str) -> set[str]:
+    """Return the formal names of a nickname, or the nicknames of a formal name, if no twin would have them."""
+    variants: set[str] = set()
+    for formal_name, *nicknames in map(words_of, _SAFE_NICKNAMES.split(",")):
+        if given_name == formal_name:
+            variants.update(nicknames)
+        elif given_name in nicknames:
+            variants.add(formal_name)
+    return variants
 
 
 @cache

@@ -1,7 +1,7 @@
 """Score how alike two patients are, and derive the blocking keys by which an index finds the candidates.
 
 Each field adds a weight for agreement or subtracts one for disagreement, as in the Fellegi-Sunter model, and an
-unknown field adds nothing. The weights were tuned on FEBRL's first data set (`scripts/tooling/matching_accuracy.py`).
+unknown field adds nothing. The weights were tuned on synthetic data (`scripts/tooling/matching_accuracy.py`).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from consilium.formats.person_matching.names import (
 
 Grade = Literal["probable", "possible", "none"]
 Caution = Literal["", "twins", "junior"]
-_Level = Literal["same", "close", "different", "unknown"]
+_Level = Literal["same", "swapped", "close", "different", "unknown"]
 
 KEYS_MAX: Final = 64
 """The most blocking keys that one patient has."""
@@ -38,17 +38,17 @@ NO_BIRTH_YEAR: Final = 1900
 _WEIGHTS: Final[Mapping[str, Mapping[_Level, float]]] = {
     "given": {"same": 7, "close": 5, "different": -3},
     "family": {"same": 8, "close": 6, "different": -3},
-    "birthDate": {"same": 12, "close": 5, "different": -4},
+    "birthDate": {"same": 12, "swapped": 11, "close": 7, "different": -4},
     "gender": {"same": 0, "different": -3},
     "address": {"same": 14, "close": 7, "different": -1},
     "telecom": {"same": 10, "different": 0},
 }
-_POSSIBLE_WEIGHT: Final = 14
+_POSSIBLE_WEIGHT: Final = 13
 _PROBABLE_WEIGHT: Final = 24
 _FULL_WEIGHT: Final = 40
 _CLOSE_SIMILARITY: Final = 0.88
 _PHONE_DIGITS: Final = 7
-_GENERATION_YEARS: Final = 14
+GENERATION_YEARS: Final = 14
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,8 @@ def likeness(first: Mapping[str, Any], second: Mapping[str, Any]) -> Likeness:
     weight = _weight(levels)
     if levels["address"] == levels["telecom"] == "same":  # A household shares both, so they count once.
         weight -= _WEIGHTS["telecom"]["same"]
-    grade: Grade = "none" if weight < _POSSIBLE_WEIGHT else "possible"
+    is_relative = levels["given"] == levels["birthDate"] == "different"
+    grade: Grade = "none" if weight < _POSSIBLE_WEIGHT or is_relative else "possible"
     caution = "" if grade == "none" else _caution(first, second, levels)
     if (
         weight >= _PROBABLE_WEIGHT
@@ -106,7 +107,7 @@ def likeness(first: Mapping[str, Any], second: Mapping[str, Any]) -> Likeness:
         round(min(max(weight / _FULL_WEIGHT, 0), 1), 3),
         grade,
         tuple(field for field, level in levels.items() if level == "same"),
-        tuple(field for field, level in levels.items() if level in ("close", "different")),
+        tuple(field for field, level in levels.items() if level not in ("same", "unknown")),
         caution,
     )
 
@@ -126,6 +127,8 @@ def candidate_keys(patient: Mapping[str, Any]) -> set[str]:
     for name in _names(patient):
         family_starts = [word[:4] for word in dict.fromkeys((*name.family[:1], *name.family[-1:]))]
         for given_name in name.given[:1]:
+            if len(birth_date) == 3:
+                keys.append(f"month:{birth_date[0]}-{birth_date[1]}:{given_name[:4]}")
             for spelling, family_start in product(sorted(formal_names(given_name)), family_starts):
                 keys.append(f"name:{':'.join(sorted((spelling[:4], family_start)))}")
         for start in (*family_starts, *(word[:4] for word in name.given[:1])):
@@ -157,13 +160,13 @@ def _caution(first: Mapping[str, Any], second: Mapping[str, Any], levels: Mappin
         return "twins"
     generations = {generation_of(first), generation_of(second)}
     years = [int(date[0]) for date in (birth_date_of(first), birth_date_of(second)) if date]
-    is_generation_apart = len(years) == 2 and abs(years[0] - years[1]) >= _GENERATION_YEARS
+    is_generation_apart = len(years) == 2 and abs(years[0] - years[1]) >= GENERATION_YEARS
     if levels["given"] in ("same", "close") and levels["family"] != "different":
         is_suffix_unexplained = len(generations) == 2 and levels["birthDate"] != "same"
         if len(generations - {0}) == 2 or is_suffix_unexplained or is_generation_apart:
             return "junior"
     is_one_household = levels["family"] != "different" or "same" in (levels["address"], levels["telecom"])
-    if levels["birthDate"] not in ("same", "close") or not is_one_household:
+    if levels["birthDate"] in ("different", "unknown") or not is_one_household:
         return ""
     given_names = [{name.given for name in _names(patient)} for patient in (first, second)]
     has_other_middle_name = all(
@@ -202,7 +205,7 @@ def _compare_names(first_names: list[_Name], second_names: list[_Name]) -> dict[
 
 def _compare_given(first: _Name, second: _Name) -> _Level:
     if first.is_newborn or second.is_newborn or not (first.given and second.given):
-        return "unknown"
+        return "close" if first.is_newborn and first.given == second.given else "unknown"
     one, other = first.given[0], second.given[0]
     if one == other or "".join(first.given) == "".join(second.given):
         return "same"
@@ -230,7 +233,9 @@ def _compare_dates(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:
     if first == second:
         return "same"
     is_swapped = first == (second[0], second[2], second[1])
-    return "close" if is_swapped or _edits("".join(first), "".join(second)) == 1 else "different"
+    if is_swapped:
+        return "swapped"
+    return "close" if _edits("".join(first), "".join(second)) == 1 else "different"
 
 
 def _compare_addresses(first: _Address, second: _Address) -> _Level:
@@ -274,7 +279,7 @@ def _names(patient: Mapping[str, Any]) -> list[_Name]:
                 (_words(given_text), words) if comma and _words(given_text) else (words[:-1], words[-1:])
             )
         if given or family:
-            names.append(_Name(given, family, not NEWBORN_WORDS.isdisjoint(given)))
+            names.append(_Name(given, family, not NEWBORN_WORDS.keys().isdisjoint(given)))
     return names
 
 

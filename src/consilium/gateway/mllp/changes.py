@@ -16,6 +16,8 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Final
 
+from consilium.formats.person_matching.check import DIFFERENCES_MAX, check_identity
+from consilium.formats.person_matching.traits import SALT_BYTES, Traits, joined, read_traits
 from consilium.gateway.mllp.message_store import ActiveRecordStore, TopicRecord
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds, with_reference_id
 from consilium.ingest.matching.fingerprints import Stage, stage_of
@@ -30,16 +32,6 @@ from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.validation.authorities import former_authority
-from consilium.ingest.validation.demographics import (
-    DIFFERENCES_MAX,
-    SALT_BYTES,
-    Traits,
-    agree,
-    differences,
-    is_another_person,
-    joined,
-    read_traits,
-)
 from consilium.ingest.validation.patient_identifiers import is_placeholder_number
 from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ingest.validation.source_versions import SourceVersion
@@ -59,8 +51,8 @@ class MessageEffects:
     """The effects of one message on one patient.
 
     `patient` is submitted with `changes` if `submits_patient` is set: for an ADT message, which is authoritative for
-    demographics, or if the demographics conflict and the ingestion pipeline must decide. `activated` lists the records
-    that become active, and `retracted` lists those that are retracted.
+    demographics, or if they are new under this record number, so that the ingestion pipeline runs the identity check.
+    `activated` lists the records that become active, and `retracted` lists those that are retracted.
     """
 
     patient: Change
@@ -70,12 +62,6 @@ class MessageEffects:
     changes: list[Change] = field(default_factory=list)
     activated: list[TopicRecord] = field(default_factory=list)
     retracted: list[str] = field(default_factory=list)
-    conflict: Refused | None = None
-    """The error if the message may be about someone other than the owner of its record number. Such a message must be
-    held for review.
-    """
-    is_first_message: bool = False
-    """Whether no earlier message has supplied demographics for this record number."""
 
 
 class MessageConverter:
@@ -117,29 +103,24 @@ class MessageConverter:
         message_traits = read_traits(
             patient, secrets.token_bytes(SALT_BYTES) if stored_traits is None else stored_traits.salt
         )
+        check = check_identity(stored_traits or message_traits, patient)
         # Only the name and the birth date identify a patient whose number is a placeholder, such as 9999.
-        if is_placeholder_number(key[1]) and not agree(stored_traits or message_traits, message_traits):
+        if is_placeholder_number(key[1]) and not check.is_certain:
             raise Refused("mllp.nobodys")
         raw = json.dumps(with_reference_id(patient, reference, now_ms)).encode()
         change = Change(reference, raw, version=versions.patient_version(message, key))
         if stored_traits is None:
-            return MessageEffects(change, submits_patient=True, traits=message_traits, is_first_message=True)
-        is_authoritative, merged_traits = (
-            message.kind == "ADT" and message.event not in EVENTS,
-            joined(stored_traits, message_traits),
-        )
-        # The pipeline compares the first name under this number with the account's, which may come from elsewhere.
-        is_doubtful = len(differences(stored_traits, message_traits)) > DIFFERENCES_MAX or (
-            bool(message_traits.names) and not stored_traits.names
-        )
-        effects = MessageEffects(
-            change, is_authoritative or is_doubtful, None if merged_traits == stored_traits else merged_traits
-        )
-        message_names = Traits(message_traits.salt, names=message_traits.names)
-        if is_another_person(stored_traits, message_names, may_rename=is_authoritative):
-            reason = "Patient.name differs from the name in earlier messages with this record number"
-            effects.conflict = Refused("bundle.person_differs", reason)
-        return effects
+            return MessageEffects(change, submits_patient=True, traits=message_traits)
+        # The stored traits only spare the pipeline from checking the same demographics again. The pipeline sees every
+        # difference, and only an accepted ADT message replaces them.
+        merged_traits = stored_traits if check.differing else joined(stored_traits, message_traits)
+        is_new = merged_traits != stored_traits
+        is_admission = message.kind == "ADT" and message.event not in EVENTS
+        if is_admission and check.differing:
+            return MessageEffects(change, submits_patient=True, traits=message_traits)
+        is_abbreviated = check.has_same_name and not check.has_full_name
+        needs_check = is_admission or is_new or is_abbreviated or bool(check.differing)
+        return MessageEffects(change, needs_check, merged_traits if is_new else None)
 
     def _patient_reference(self, system: str, number: str, patient: Json) -> str:
         """Return a patient's FHIR reference. If release ef180154 stored the same person under another reference, return
@@ -152,10 +133,7 @@ class MessageConverter:
         if former_reference == reference or self._active_records.traits_of(reference) is not None:
             return reference
         stored_traits = self._active_records.traits_of(former_reference)
-        if (
-            stored_traits is None
-            or len(differences(stored_traits, read_traits(patient, stored_traits.salt))) > DIFFERENCES_MAX
-        ):
+        if stored_traits is None or len(check_identity(stored_traits, patient).differing) > DIFFERENCES_MAX:
             return reference
         return former_reference
 

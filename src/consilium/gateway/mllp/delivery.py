@@ -162,22 +162,18 @@ class MessageDelivery:
         """Queue the changes, unless they are already queued. Return their batch, if there are any."""
         choice = replay.choice if replay else None
         if choice is not None:
-            # A name that needed a review must not become the only one, or the patient's usual name would conflict.
-            traits = None if effects.is_first_message else effects.traits
-            effects = replace(effects, submits_patient=True, conflict=None, traits=traits)
+            effects = replace(effects, submits_patient=True)
         if replay is not None:
             idempotency_key = replay.key([effects.patient, *effects.changes])
         earlier_batch = await self._ingestion_queue.status(idempotency_key)
         if earlier_batch is not None and earlier_batch.status is not QueuedBatchStatus.REFUSED:
             # The earlier attempt may have crashed before this step.
             await self._active_records.database.write_grouped(self._active_records.finish, idempotency_key)
-            if earlier_batch.status is QueuedBatchStatus.ANCHORED and effects.conflict is None:
+            if earlier_batch.status is QueuedBatchStatus.ANCHORED:
                 # The queue ignores this repetition, unless a restore has lost the message's records.
                 had_patient = len(earlier_batch.records) > len(effects.changes)
                 await self._submit(idempotency_key, replace(effects, submits_patient=had_patient), choice)
             return [earlier_batch]
-        if effects.conflict is not None:
-            raise effects.conflict
         added_records = await self._active_records.database.write_grouped(
             self._active_records.begin, idempotency_key, effects.activated, effects.retracted
         )

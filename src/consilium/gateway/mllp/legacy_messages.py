@@ -7,10 +7,10 @@ from typing import Final
 
 from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
+from consilium.formats.person_matching import traits as demographics
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.mllp.message_store import ActiveRecordStore, TopicRecord
 from consilium.gateway.mllp.tables import RETRACTED
-from consilium.ingest.validation import demographics
 from consilium.ledger.errors import Refused
 
 MESSAGES_FILE: Final = "messages.sqlite"

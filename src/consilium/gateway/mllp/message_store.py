@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.formats.person_matching.traits import Traits
 from consilium.gateway.mllp.tables import ACTIVE, DEMOGRAPHICS, RETRACTED, RETRACTING, SCHEMA
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import batch_key
 from consilium.ingest.queue.tables import NAMES
-from consilium.ingest.validation.demographics import Traits
 
 SOURCE: Final = "hl7v2"
 """All senders share one source name, because a hospital's systems refer to the same patients."""

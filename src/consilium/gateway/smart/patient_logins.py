@@ -17,10 +17,10 @@ import structlog
 
 from consilium.appkit.patient_logins import LoggedInPatient, PatientProvider
 from consilium.formats import dates
+from consilium.formats.person_matching.traits import read_traits
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.smart.keysets import CACHE_LIFETIME_S, Fetcher
 from consilium.gateway.smart.provider import LEEWAY_S, Attempt, OpenIdProvider
-from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_s

@@ -19,6 +19,7 @@ from urllib.parse import parse_qsl
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
+from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.wards.members import KnownPatients, Person
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
@@ -38,7 +39,6 @@ from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
 from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, AcceptedVersion, Name, NamedResource
 from consilium.ingest.queue.api import QueuedBatchStatus
-from consilium.ingest.validation.demographics import read_traits, something_agrees
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 
@@ -177,12 +177,13 @@ class TargetFinder:
         return {person.identity for person in await self._people_with_numbers_of(patient)} - {b""}
 
     async def describes(self, patient: Mapping[str, Any], account: bytes) -> bool:
-        """Return whether a valid Patient has an account's record number, and its name or birth date."""
-        return any(
-            something_agrees(person.traits, read_traits(patient, person.traits.salt))
+        """Return whether a valid Patient has an account's record number, and passes the identity check."""
+        checks = [
+            check_identity(person.traits, patient)
             for person in await self._people_with_numbers_of(patient)
             if person.identity == account and person.traits is not None
-        )
+        ]
+        return any(check.has_evidence and not check.is_doubtful for check in checks)
 
     async def _people_with_numbers_of(self, patient: Mapping[str, Any]) -> list[Person]:
         def find() -> list[Person]:

@@ -43,6 +43,7 @@ from consilium.ingest.matching.fingerprints import (
 from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
+from consilium.ingest.matching.registrations import changes_identity, is_report, with_identity_of
 from consilium.ingest.matching.relinking import relinked, renamed
 from consilium.ingest.matching.report_results import listed_results, with_results
 from consilium.ingest.matching.reused_urns import UrnEntry, new_urns
@@ -58,27 +59,6 @@ from consilium.ledger.errors import Refused
 
 LASTING_ID_CHARS: Final = 20
 
-_RESULT_KINDS: Final = frozenset({"DiagnosticReport", "Observation"})
-_RESULT_CONTEXT_KINDS: Final = frozenset(
-    {
-        "Binary",
-        "Composition",
-        "Device",
-        "DocumentReference",
-        "Encounter",
-        "ImagingStudy",
-        "Location",
-        "Media",
-        "Organization",
-        "Patient",
-        "Practitioner",
-        "PractitionerRole",
-        "Provenance",
-        "ServiceRequest",
-        "Specimen",
-    }
-)
-"""The resource types that accompany results in a laboratory's or a radiologist's report."""
 _UNCONDITIONAL: Final = Condition()
 _UNVERSIONED: Final = SourceVersion()
 _OMITTED_ALLERGY: Final = (
@@ -142,7 +122,7 @@ class DeduplicationResult:
         restored: The number of known resources that are recorded again, because no node has their envelopes.
         moved: The number of resources that were withdrawn from another patient's chart.
         unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
-        renaming: The number of Patients that were skipped, because they came with results and had another name.
+        renaming: The number of Patients that were skipped, because a result or a document had another identity.
         completed: The new versions that keep content from their previous version, and therefore its categories.
         wanted: The records whose content the comparison needs. The caller must read them and compare again.
     """
@@ -212,8 +192,8 @@ class DeduplicationResult:
             (self.older, "records skipped because a newer version was already imported: {}"),
             (
                 self.renaming,
-                "Patients skipped because results cannot change a chart's family name: {}. If the name has "
-                "changed, import the Patient alone",
+                "Patients skipped because results cannot change a chart's family name: {}. No result or "
+                "document changes a name or birth date. If either has changed, import the Patient alone",
             ),
             (
                 self.erased,
@@ -339,8 +319,7 @@ class RecordDeduplicator:
             for name in arrival.version.replaces
         }
         pairs, reports = self._pair_conversions(arrivals), []
-        kinds = {arrival.new.kind for arrival in arrivals} - _RESULT_CONTEXT_KINDS
-        has_only_results = bool(kinds) and kinds <= _RESULT_KINDS
+        is_report_batch = is_report({arrival.new.kind for arrival in arrivals})
         for position, arrival in enumerate(arrivals):
             if arrival.new.record in recorded_ids:
                 changes.duplicates += 1
@@ -349,12 +328,8 @@ class RecordDeduplicator:
                 position, arrival, replacements_by_group[arrival.new.group]
             ):
                 self._skip(arrival, None, is_older=True)
-            elif (registered_patient := self._patient_renamed_by(arrival)) is not None:
-                self._skip(arrival, registered_patient, is_older=True)
-            elif has_only_results and (registered_patient := self._patient_with_other_family_name(arrival)):
-                self._skip(arrival, registered_patient, is_older=True)
-                changes.older -= 1  # It has a warning of its own.
-                changes.renaming += 1
+            elif (registered := self._patient_changed_by(arrival, is_in_report=is_report_batch)) is not None:
+                self._keep_identity(arrivals, position, registered, pairs)
             elif arrival.new.kind == "DiagnosticReport" and arrival.new.group:
                 reports.append(position)
             else:
@@ -519,50 +494,61 @@ class RecordDeduplicator:
             return self._skip(arrival, last_record(versions), is_older=True)
         return self._compare(arrival, versions, is_paired=pair is not None)
 
-    def _patient_renamed_by(self, arrival: _Incoming) -> RecordFingerprint | None:
-        """Return the chart's Patient if a message other than ADT, such as a result, gives the patient another name.
-
-        A chart shows its newest Patient, so that message's must not be recorded. Its original is, and so is a death.
-        """
-        new = arrival.new
-        if new.kind != "Patient" or arrival.version.sent_ms != BEFORE_ANY_ADT_MS:
-            return None
-        if is_deceased(resource := arrival.resource):
-            return None
-        for versions in filter(None, reversed(self._index.resources)):
-            newest = versions[-1]
-            if newest.kind != "Patient" or _is_retracted(newest):
-                continue
-            if newest.key == new.key and (newest.essence == new.essence or not supersedes(new, versions)):
-                continue
-            stored_name = _leading_name(self._resource(newest) or {})
-            if any(stored_name) and stored_name != _leading_name(resource):
-                return last_record(versions)
-        return None
-
-    def _patient_with_other_family_name(self, arrival: _Incoming) -> RecordFingerprint | None:
-        """Return the chart's Patient if the Patient of a FHIR file or a C-CDA document has another family name.
+    def _patient_changed_by(self, arrival: _Incoming, *, is_in_report: bool) -> Versions | None:
+        """Return the chart's Patient if a result or a document gives the patient another name or birth date.
 
         The source that registered the patient may update its own Patient. So may a FHIR server or client, whose queued
         changes have a seed, and share a batch with results only by chance.
         """
-        new = arrival.new
-        if new.kind != "Patient" or arrival.version.sent_ms or (self._seed and not new.source):
+        new, sent_ms = arrival.new, arrival.version.sent_ms
+        if new.kind != "Patient":
+            return None
+        is_document = not sent_ms and not new.key and bool(new.source or (is_in_report and not self._seed))
+        if not (is_document or sent_ms == BEFORE_ANY_ADT_MS):
             return None
         patients = [
             versions
             for versions in self._index.resources
             if versions and versions[-1].kind == "Patient" and not _is_retracted(versions[-1])
         ]
-        if not patients or is_deceased(resource := arrival.resource):
+        if (
+            is_document
+            and not new.source
+            and _has_identity(arrival)
+            and self._index.find(new.name) in patients[:1]
+        ):
             return None
-        if not new.source and _has_identity(arrival) and self._index.find(new.name) is patients[0]:
-            return None
-        new_name = _family_name(resource)
         for versions in reversed(patients):
-            if new_name and _family_name(self._resource(versions[-1]) or {}) not in ("", new_name):
-                return last_record(versions)
+            newest = versions[-1]
+            if newest.content == new.content or (is_document and new.source and newest.source == new.source):
+                continue
+            if (
+                new.key
+                and newest.key == new.key
+                and (newest.essence == new.essence or not supersedes(new, versions))
+            ):
+                continue
+            if changes_identity(self._resource(newest) or {}, arrival.resource):
+                return versions
         return None
+
+    def _keep_identity(
+        self, arrivals: list[_Incoming], position: int, registered: Versions, pairs: dict[int, _Pair]
+    ) -> None:
+        """Skip a Patient that must not become the chart's newest. If it reports a death, record only that change."""
+        arrival = arrivals[position]
+        if not is_deceased(arrival.resource):
+            self._skip(arrival, last_record(registered), is_older=True)
+            if not arrival.version.sent_ms:
+                self._changes.older -= 1  # It has a warning of its own.
+                self._changes.renaming += 1
+            return
+        # A sender's own FHIR resource is never rewritten, but a conversion has its original beside it.
+        if arrival.new.essence and (stored_raw := self._content(registered[-1])) is not None:
+            raw = with_identity_of(stored_raw, arrival.payload.raw)
+            arrivals[position] = self._combined(arrival, raw, registered[-1])
+        self._place(arrivals, position, pairs)
+        self._record_or_skip(arrivals[position], pairs.get(position))
 
     def _is_replaced(self, fingerprint: RecordFingerprint) -> bool:
         """Return whether a later message has replaced the whole report or list of an incoming resource."""
@@ -1267,16 +1253,6 @@ def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerpr
         sent_ms=repeated_version.sent_ms,
         sequence=repeated_version.sequence,
     )
-
-
-def _leading_name(patient: Mapping[str, Any]) -> list[Any]:
-    """Return the parts of the name that a Patient lists first."""
-    name: Mapping[str, Any] = next(iter(patient.get("name") or ()), {})
-    return [name.get(part) for part in ("family", "given", "text")]
-
-
-def _family_name(patient: Mapping[str, Any]) -> str:
-    return str(_leading_name(patient)[0] or "").casefold()
 
 
 def _is_retracted(fingerprint: RecordFingerprint) -> bool:

@@ -22,6 +22,7 @@ from consilium.database import (
 )
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
+from consilium.formats.person_matching.traits import Traits
 from consilium.ingest.matching import care_events, chart_summaries
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
@@ -39,7 +40,6 @@ from consilium.ingest.matching.tables import (
     PLACEMENTS,
     SCHEMA,
 )
-from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
 

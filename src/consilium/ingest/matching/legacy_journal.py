@@ -13,8 +13,8 @@ from typing import Final
 
 from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
+from consilium.formats.person_matching import traits as demographics
 from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson, RecordFingerprint
-from consilium.ingest.validation import demographics
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 
 JOURNAL_FILE: Final = "intake.sqlite"

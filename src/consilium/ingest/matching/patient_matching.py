@@ -2,8 +2,8 @@
 
 A false match exposes one patient's chart to another, and a missed match splits a chart. Matching therefore requires
 a unique medical record number (`ingest/validation/patient_identifiers.py`), checked against birth date, sex and
-name. One difference gives a warning, because names change. Two, or another given name such as a twin's, require the
-operator's confirmation (`is_another_person`). Demographics alone never match.
+name (`formats/person_matching/check.py`). A difference that the check tolerates gives a warning, and a doubtful one
+requires the operator's confirmation. Demographics alone never match.
 
 Files are also compared with earlier files of the run, so all are matched before any is imported. Messages name the
 differing elements, never their values.
@@ -15,23 +15,19 @@ import json
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any, Final, Literal, Protocol
 
-from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson
-from consilium.ingest.validation.bundle import Bundle
-from consilium.ingest.validation.demographics import (
+from consilium.formats.person_matching.check import (
     DIFFERENCES_MAX,
-    SALT_BYTES,
-    Traits,
-    agree,
-    differences,
-    is_another_person,
-    joined,
-    names_a_newborn,
-    read_traits,
-    something_agrees,
+    IdentityCheck,
+    Source,
+    check_identity,
+    updated_traits,
 )
+from consilium.formats.person_matching.traits import SALT_BYTES, Traits, read_traits
+from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson
+from consilium.ingest.matching.registrations import source_of
+from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import (
     LegacyKey,
     PatientIdentifiers,
@@ -39,7 +35,6 @@ from consilium.ingest.validation.patient_identifiers import (
     document_key,
     says_who,
 )
-from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
@@ -105,12 +100,15 @@ class _Candidate:
     file: Document
     identifiers: PatientIdentifiers
     patient: Mapping[str, Any]
+    source: Source
 
-    def hash_traits(self, stored_traits: Traits | None) -> Traits:
-        """Hash the file's demographics with the salt of `stored_traits`, so that they can be compared."""
-        return read_traits(
-            self.patient, secrets.token_bytes(SALT_BYTES) if stored_traits is None else stored_traits.salt
-        )
+    def hash_traits(self) -> Traits:
+        """Hash the file's demographics with a new salt."""
+        return read_traits(self.patient, secrets.token_bytes(SALT_BYTES))
+
+    def check(self, stored_traits: Traits) -> IdentityCheck:
+        """Run the identity check against an account's demographics."""
+        return check_identity(stored_traits, self.patient, self.source)
 
     def build_confirmation(self, differing_fields: Sequence[str], reason: str) -> Confirmation:
         """Return a record of the operator's confirmation."""
@@ -197,7 +195,8 @@ class PatientMatcher:
         entry = file.bundle.patient
         patient = json.loads(entry.raw)
         identifiers = says_who(patient, entry.full_url, self._systems)
-        incoming = _Candidate(file, identifiers, patient)
+        source = source_of(file.bundle, is_own_patient=self._choice.basis == "reference")
+        incoming = _Candidate(file, identifiers, patient, source)
         if self._choice.patient is not None:
             return self._match_specified(incoming, self._choice.patient)
         number_matches = self._find_by_number(identifiers)
@@ -228,7 +227,6 @@ class PatientMatcher:
             )
         if self._choice.basis == "verified":
             return MatchedPatient(patient)
-        file_traits = incoming.hash_traits(patient.traits)
         if patient.traits is None:
             # Release 499cb9f stored only the patient key.
             has_same_key = patient.person in (
@@ -242,22 +240,22 @@ class PatientMatcher:
                 needs_confirmation=not has_same_key,
                 is_specified=True,
             )
-        differing_fields = differences(patient.traits, file_traits)
+        check = incoming.check(patient.traits)
+        differing_fields, needs_confirmation = check.differing, check.is_doubtful
         has_same_number = not {number.key for number in patient.numbers}.isdisjoint(incoming.identifiers.keys)
-        is_conflict = (has_same_number or self._choice.basis == "reference") and is_another_person(
-            patient.traits, file_traits, may_rename=self._may_rename(incoming, patient.traits)
-        )
-        needs_confirmation = len(differing_fields) > DIFFERENCES_MAX or is_conflict
         if differing_fields and not has_same_number:
             # No record number matches, so at least the name or birth date must agree.
-            needs_confirmation = needs_confirmation or not something_agrees(patient.traits, file_traits)
+            needs_confirmation = needs_confirmation or not check.has_evidence
         if _has_other_number(patient, incoming.identifiers):
-            differing_fields, needs_confirmation = (
-                (NUMBER, *differing_fields),
-                not agree(patient.traits, file_traits),
-            )
+            differing_fields, needs_confirmation = (NUMBER, *differing_fields), not check.is_certain
+        # The reference of an HL7 v2 message is only its record number.
+        is_by_number = self._choice.basis == "reference" and incoming.source != "update"
         owner = self._accept(
-            incoming, patient, differing_fields, needs_confirmation=needs_confirmation, is_specified=True
+            incoming,
+            patient,
+            differing_fields,
+            needs_confirmation=needs_confirmation,
+            is_specified=not is_by_number,
         )
         if other_accounts:
             note = (
@@ -272,11 +270,7 @@ class PatientMatcher:
         for earlier_import in self._journal.imports(incoming.file.sha256):
             patient = self._find_by_account(earlier_import.patient)
             if patient is not None and self._wallet_account(patient.person) == earlier_import.patient:
-                differing_fields = (
-                    ()
-                    if patient.traits is None
-                    else differences(patient.traits, incoming.hash_traits(patient.traits))
-                )
+                differing_fields = () if patient.traits is None else incoming.check(patient.traits).differing
                 return self._accept(incoming, patient, differing_fields, needs_confirmation=False)
             if earlier_import.is_done:
                 raise _wallet_missing_error([earlier_import.patient])
@@ -299,7 +293,7 @@ class PatientMatcher:
             local_matches = [
                 match
                 for match in local_matches
-                if match.traits is not None and agree(match.traits, incoming.hash_traits(match.traits))
+                if match.traits is not None and incoming.check(match.traits).is_certain
             ]
         if len(local_matches) != 1:
             account_list = _join_with_and(
@@ -313,21 +307,8 @@ class PatientMatcher:
         (patient,) = local_matches
         if patient.traits is None:
             return self._accept(incoming, patient, (), needs_confirmation=False)
-        file_traits = incoming.hash_traits(patient.traits)
-        differing_fields = differences(patient.traits, file_traits)
-        needs_confirmation = is_another_person(
-            patient.traits, file_traits, may_rename=self._may_rename(incoming, patient.traits)
-        )
-        return self._accept(incoming, patient, differing_fields, needs_confirmation=needs_confirmation)
-
-    def _may_rename(self, incoming: _Candidate, stored_traits: Traits) -> bool:
-        """Return whether a Patient comes from an ADT message, updates its source's own Patient, or names a newborn."""
-        version = incoming.file.bundle.patient.version
-        if version is not None and version.key:
-            return version.sent_ms != BEFORE_ANY_ADT_MS
-        return self._choice.basis == "reference" or names_a_newborn(
-            stored_traits, incoming.hash_traits(stored_traits)
-        )
+        check = incoming.check(patient.traits)
+        return self._accept(incoming, patient, check.differing, needs_confirmation=check.is_doubtful)
 
     def _match_legacy_key(self, incoming: _Candidate) -> MatchedPatient:
         """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.
@@ -336,17 +317,13 @@ class PatientMatcher:
         """
         notes: dict[str, None] = {}
         for legacy_key, patient in self._find_by_legacy_key(incoming.identifiers):
-            file_traits = incoming.hash_traits(patient.traits)
-            if patient.traits is not None and agree(patient.traits, file_traits):
+            check = None if patient.traits is None else incoming.check(patient.traits)
+            if check is not None and check.is_certain:
                 return self._accept(incoming, patient, (), needs_confirmation=False)
-            differing_fields = () if patient.traits is None else differences(patient.traits, file_traits)
+            differing_fields = () if check is None else check.differing
             if legacy_key.is_trusted:
-                return self._accept(
-                    incoming,
-                    patient,
-                    differing_fields,
-                    needs_confirmation=len(differing_fields) > DIFFERENCES_MAX,
-                )
+                is_doubtful = check is not None and check.is_doubtful
+                return self._accept(incoming, patient, differing_fields, needs_confirmation=is_doubtful)
             if len(differing_fields) > DIFFERENCES_MAX:
                 continue
             if self._choice.reason:
@@ -370,7 +347,7 @@ class PatientMatcher:
         """Return a match that treats the file's patient as a new patient."""
         key = self._choose_key(incoming, is_number_taken=is_number_taken)
         patient = KnownPerson(
-            self._wallet_account(key) or b"", key, incoming.identifiers.all, incoming.hash_traits(None)
+            self._wallet_account(key) or b"", key, incoming.identifiers.all, incoming.hash_traits()
         )
         return MatchedPatient(patient, () if incoming.identifiers.keys else (NO_NUMBER,))
 
@@ -398,8 +375,12 @@ class PatientMatcher:
         reason = self._choice.reason
         if needs_confirmation and not reason:
             raise _mismatch_error(patient, differing_fields, is_specified=is_specified)
+        traits = (
+            incoming.hash_traits()
+            if patient.traits is None
+            else updated_traits(patient.traits, incoming.patient, incoming.source, is_confirmed=bool(reason))
+        )
         if differing_fields and not reason:
-            # Do not store unconfirmed details, because they may be another person's.
             account = (
                 f"account {patient.identity.hex()}" if patient.identity else "a patient of an earlier file"
             )
@@ -408,27 +389,16 @@ class PatientMatcher:
                 "check that it is the same person, and "
                 'confirm with --confirm-person "HOW YOU KNOW"'
             )
-            return MatchedPatient(self._with_new_name(incoming, patient), (note,))
-        file_traits = incoming.hash_traits(patient.traits)
+            return MatchedPatient(patient._replace(traits=traits), (note,))
         updated_patient = patient._replace(
             numbers=tuple(dict.fromkeys((*patient.numbers, *incoming.identifiers.all))),
-            traits=file_traits if patient.traits is None else joined(patient.traits, file_traits),
+            traits=traits,
         )
         return MatchedPatient(
             updated_patient,
             (),
             incoming.build_confirmation(differing_fields, reason) if differing_fields else None,
         )
-
-    def _with_new_name(self, incoming: _Candidate, patient: KnownPerson) -> KnownPerson:
-        """Add the given name that a registration has corrected, or the patient's next result would be held."""
-        if patient.traits is None or not self._may_rename(incoming, patient.traits):
-            return patient
-        new_names = Traits(patient.traits.salt, names=incoming.hash_traits(patient.traits).names)
-        would_be_held = partial(is_another_person, patient.traits, new_names)
-        if would_be_held(may_rename=False) and not would_be_held(may_rename=True):
-            return patient._replace(traits=joined(patient.traits, new_names))
-        return patient
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 

@@ -22,6 +22,7 @@ from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import ValidatedResource, check
 from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.problems import Problem, refuse, shown
+from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion
 from consilium.ledger.errors import Refused
 
 LOCAL_SPLIT_CHANGES_MAX: Final = 100
@@ -171,12 +172,16 @@ class BatchSplitter:
             return assembly.patients_by_position[person.places[0]]
         patient_resource = assembly.spool.get(batch_positions[-1])
         reference_hashes = [self._resolver.hash_reference(batch.source, name) for name in person.names]
+        version = batch.changes[assembly.changes[batch_positions[-1]]].version
+        if version is None and earlier_match is None and not set(chart.places) <= set(person.places):
+            # A sender's first Patient that accompanies records is checked like the patient of an HL7 v2 result.
+            version = SourceVersion(sent_ms=BEFORE_ANY_ADT_MS)
         return await self._resolver.match(
             Person(patient_resource.raw, patient_resource.full_url),
             earlier_match,
             reference_hashes,
             batch.choice,
-            batch.changes[assembly.changes[batch_positions[-1]]].version,
+            version,
         )
 
     def _add_from_spool(

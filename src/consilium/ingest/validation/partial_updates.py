@@ -15,7 +15,7 @@ import msgspec
 
 DEATH: Final = "deceased"
 KEPT_ELEMENTS: Final = {
-    "Patient": ("name", "telecom", "gender", "birthDate", "address", DEATH),
+    "Patient": ("name", "telecom", "gender", "birthDate", "address", "multipleBirth", DEATH),
     "AllergyIntolerance": ("type", "category", "criticality", "reaction", "onset", "recordedDate"),
     "Encounter": (
         *("type", "serviceType", "participant", "reasonCode", "hospitalization", "location"),
@@ -29,7 +29,11 @@ KEPT_ELEMENTS: Final = {
 """The elements that a new version keeps if it lacks them. A result and an order are always replaced whole, because an
 old flag or dose beside a new value would mislead.
 """
-_CHOICES: Final = {DEATH: ("DateTime", "Boolean"), "onset": ("DateTime", "String", "Period")}
+_CHOICES: Final = {
+    DEATH: ("DateTime", "Boolean"),
+    "multipleBirth": ("Boolean", "Integer"),
+    "onset": ("DateTime", "String", "Period"),
+}
 _members_decoder: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from consilium.formats.person_matching.traits import Traits
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
-from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
 

@@ -11,6 +11,7 @@ import pytest
 from consilium.client.operations.identity import patients
 from consilium.client.wallet import cards
 from consilium.formats.national_identifiers import official_number
+from consilium.formats.person_matching.traits import read_traits
 from consilium.gateway.bulk.match import lookup_limit
 from consilium.gateway.bulk.match.identifier_input import with_systems
 from consilium.gateway.bulk.match.network_match import (
@@ -21,7 +22,6 @@ from consilium.gateway.bulk.match.network_match import (
 )
 from consilium.gateway.bulk.routes import matching
 from consilium.gateway.gate.gate import Gate
-from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.testkit.memory.network import network
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Known, KnownPerson

@@ -8,6 +8,7 @@ import sqlite3
 import pytest
 
 from consilium.appkit import plugins
+from consilium.formats.person_matching.traits import read_traits
 from consilium.ingest.matching.journal import (
     Confirmation,
     IntakeJournal,
@@ -17,7 +18,6 @@ from consilium.ingest.matching.journal import (
 )
 from consilium.ingest.matching.patient_index import add_recorded
 from consilium.ingest.matching.tables import SCHEMA
-from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.journals import plaintext_in, rows_about

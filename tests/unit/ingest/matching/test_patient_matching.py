@@ -376,7 +376,7 @@ def test_sample_patients_are_matched_only_to_their_own_accounts(hospital: Hospit
                 raw = json.dumps(patient).encode() + b" " * note
                 part = SimpleNamespace(raw=raw, full_url=entry.get("fullUrl"), version=None)
                 file: Any = SimpleNamespace(
-                    bundle=SimpleNamespace(patient=part), sha256=hashlib.sha256(raw).digest()
+                    bundle=SimpleNamespace(patient=part, entries=()), sha256=hashlib.sha256(raw).digest()
                 )
                 ((identity, owner),) = hospital.take(file)
                 assert owner.notes == ()

@@ -14,6 +14,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from consilium.appkit import plugins
 from consilium.client.operations.records.erasure import erasures_of
 from consilium.database import Database
+from consilium.formats.person_matching.traits import SALT_BYTES, read_traits
 from consilium.gateway.mllp import message_store as messages
 from consilium.ingest.identity_erasure import destroy_mapping
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
@@ -23,7 +24,6 @@ from consilium.ingest.queue.inbox import _NEXT_PARTS, Inbox, QueuedPatient, Refe
 from consilium.ingest.queue.leases import Leases
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.validation.conditions import Condition
-from consilium.ingest.validation.demographics import SALT_BYTES, read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing

@@ -10,6 +10,7 @@ import pytest
 from consilium.appkit import plugins
 from consilium.database import leases as database_leases, open_database, suspensions
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.formats.person_matching.traits import read_traits
 from consilium.gateway.mllp.frames import Frame
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.message_store import ActiveRecordStore
@@ -21,7 +22,6 @@ from consilium.ingest.queue import leases, pipeline, tables as queue_tables, wir
 from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
-from consilium.ingest.validation.demographics import read_traits
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.memory.network import empty_network

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.ingest.validation.demographics import (
+from consilium.formats.person_matching.check import check_identity
+from consilium.formats.person_matching.traits import (
     BIRTH_DATE,
     NAME,
     SEX,
     Traits,
-    agree,
     decode,
     differences,
     encode,
@@ -101,12 +101,13 @@ def test_a_shared_maiden_name_is_not_a_difference() -> None:
 
 
 def test_merged_demographics_keep_the_most_precise_values() -> None:
+    john = {"name": [{"family": "Smith", "given": ["John"]}]}
     known = joined(person("Smith", born="1970"), person("Smith", "John", born="1970-05-04", sex="male"))
-    assert agree(known, person("Smith", "John", born="1970-05-04"))
+    assert check_identity(known, john | {"birthDate": "1970-05-04"}).is_certain
     assert differences(known, person("Smith", "Mary", born="1971", sex="female")) == (BIRTH_DATE, SEX, NAME)
     assert joined(known, person("Smith", "J")) == joined(known, person()) == known
-    assert not agree(known, person("Smith", "John", born="1970"))
-    assert not agree(person(), person())
+    assert not check_identity(known, john | {"birthDate": "1970"}).is_certain
+    assert not check_identity(person(), {}).is_certain
 
 
 def test_stored_demographics_contain_no_plaintext() -> None:
@@ -167,5 +168,5 @@ def test_real_people_differ_from_each_other_and_not_from_themselves(test_data: P
     assert len(people) > 10
     known = [read_traits(one, SALT) for one in people]
     for index, one in enumerate(known):
-        assert agree(one, read_traits(people[index], SALT))
+        assert check_identity(one, people[index]).is_certain
         assert all(len(differences(one, other)) >= 2 for other in known[index + 1 :])

@@ -2,19 +2,12 @@
 
 from __future__ import annotations
 
-import re
-import unicodedata
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from consilium.applications.claims.formats.fhir_resource import Resource, resource_in
 from consilium.applications.claims.model.documents import Bill, Cover, Names, differ
-from consilium.formats import Member
+from consilium.formats import Member, person_matching
 from consilium.ledger.api import Refused
-
-TITLES: Final = frozenset({"dr", "miss", "mr", "mrs", "ms", "mx", "prof"})
-
-_WORD: Final = re.compile(r"[^\W_]+")
-_APOSTROPHES: Final = re.compile("['\N{RIGHT SINGLE QUOTATION MARK}]")
 
 
 class NamedPatient(NamedTuple):
@@ -35,8 +28,8 @@ def patient_of(document: Bill | Cover) -> str:
 def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
     """Return whether a claim is for the covered person, or None if the documents have no data to compare.
 
-    Different birth dates always mean different people. Identifiers in a shared system take precedence over names,
-    because names change.
+    Different birth dates always mean different people. An identifier in a shared system outweighs another family name,
+    because names change, but not another given name, because twins may share a member id.
     """
     return is_covered_person(named_patient(bill), cover)
 
@@ -47,15 +40,15 @@ def is_covered_person(billed_patient: NamedPatient, cover: Cover) -> bool | None
     shorter, longer = sorted((billed_patient.birth_date, covered_patient.birth_date), key=len)
     if not longer.startswith(shorter) or differ(billed_patient.identifiers, covered_patient.identifiers):
         return False
-    if any(":" in name for name in {*billed_patient.identifiers} & {*covered_patient.identifiers}):
-        return True
-    if billed_patient.names and covered_patient.names:
-        return any(
-            is_same_name(billed_name, covered_name)
-            for billed_name in billed_patient.names
-            for covered_name in covered_patient.names
+    check = person_matching.check_people(
+        *(
+            person_matching.named_person(*patient.names, birth_date=patient.birth_date)
+            for patient in (covered_patient, billed_patient)
         )
-    return None
+    )
+    if any(":" in name for name in {*billed_patient.identifiers} & {*covered_patient.identifiers}):
+        return not check.has_other_given_name
+    return not check.differing if billed_patient.names and covered_patient.names else None
 
 
 def patient_in(resource: Resource, element_name: str) -> NamedPatient:
@@ -94,28 +87,6 @@ def _full_name(name: Member) -> str:
 
 
 def is_same_name(left_name: str, right_name: str) -> bool:
-    """Return whether two personal names match: each word of the shorter must match a different word of the longer.
-
-    The order of the words does not matter. An initial matches the word that it abbreviates, but other prefixes do not:
-    Carl and Carla are two people.
-    """
-    shorter, longer = sorted((_words(left_name), _words(right_name)), key=len)
-    for word in sorted(shorter, key=len, reverse=True):
-        matching_words = [other_word for other_word in longer if other_word == word] or [
-            other_word for other_word in longer if other_word == word[0] or other_word[0] == word
-        ]
-        if not matching_words:
-            return False
-        longer.remove(matching_words[0])
-    return True
-
-
-def _words(name: str) -> list[str]:
-    letters = (
-        character for character in unicodedata.normalize("NFKD", name) if not unicodedata.combining(character)
-    )
-    return [
-        word
-        for word in _WORD.findall(_APOSTROPHES.sub("", "".join(letters)).casefold())
-        if word not in TITLES
-    ]
+    """Return whether two personal names pass the identity check without a difference."""
+    people = map(person_matching.named_person, (left_name, right_name))
+    return not person_matching.check_people(*people).differing

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import unicodedata
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,7 +13,7 @@ from consilium.applications.prescription.formats import display, fhir
 from consilium.applications.prescription.model import amounts, checks, limits, products, schedules
 from consilium.applications.prescription.model.document import Dispense, Note, Prescription, Text
 from consilium.applications.prescription.model.products import Product, Substitution
-from consilium.formats import strict, terminology
+from consilium.formats import person_matching, strict, terminology
 
 GTIN_SYSTEM: Final = "https://www.gs1.org/gtin"
 
@@ -128,24 +127,10 @@ def _require_patient(prescription: Prescription, dispense: Dispense) -> None:
     ordered_for = display.person_in(prescription.bundle, "MedicationRequest")
     if not (ordered_for.born.startswith(dispensed_to.born) or dispensed_to.born.startswith(ordered_for.born)):
         raise OTHER_PATIENT(f"{dispense.id} is for a patient with another date of birth")
-    shorter_name, longer_name = sorted(
-        (_name_parts(ordered_for.name), _name_parts(dispensed_to.name)), key=len
-    )
-    if not all(any(_is_same_part(part, other_part) for other_part in longer_name) for part in shorter_name):
+    people = [
+        person_matching.named_person(name, birth_date=born) for name, born in (ordered_for, dispensed_to)
+    ]
+    if person_matching.check_people(*people).differing:
         raise OTHER_PATIENT(
             f"{dispense.id} is for {dispensed_to.name}, but the prescription is for {ordered_for.name}"
         )
-
-
-def _name_parts(name: str) -> list[str]:
-    letters = (
-        character
-        for character in unicodedata.normalize("NFKD", name.casefold())
-        if not unicodedata.combining(character)
-    )
-    return re.findall(r"[^\W\d_]+", "".join(letters))
-
-
-def _is_same_part(part: str, other_part: str) -> bool:
-    """Return whether two parts of a name are equal, or one is the other's initial."""
-    return part in (other_part, other_part[0]) or other_part == part[0]

@@ -18,7 +18,7 @@ from consilium.applications.prescription.model.document import (
     Note,
     Prescription,
 )
-from consilium.formats import dosage_text, in_a_line, terminology, values
+from consilium.formats import dosage_text, in_a_line, person_matching, terminology, values
 from consilium.ledger.api import Refused
 
 
@@ -140,4 +140,8 @@ def _format_human_name(name: dict[str, Any]) -> str:
     """Format a FHIR HumanName."""
     given_names = name.get("given")
     parts = [*(given_names if isinstance(given_names, list) else [given_names]), name.get("family")]
+    if isinstance(
+        suffixes := name.get("suffix"), list
+    ):  # A Jr tells a son from his father, and an MD does not.
+        parts += (suffix for suffix in suffixes if person_matching.is_generation(str(suffix)))
     return str(name.get("text") or " ".join(str(part) for part in parts if part))

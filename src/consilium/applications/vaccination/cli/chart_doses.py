@@ -33,7 +33,7 @@ class ChartDoses:
         """Check before certifying that the doses can be filed. Raises `cli.bad_value` or `erasure.erased`."""
         filing.require_institution(self._location)
         if any(
-            not is_same_name(vaccination.name, vaccinations[0].name)
+            not is_same_name(vaccination.name, vaccinations[0].name, vaccination.birth_date)
             or vaccination.born != vaccinations[0].born
             for vaccination in vaccinations
         ):

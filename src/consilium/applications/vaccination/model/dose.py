@@ -6,7 +6,8 @@ from typing import Literal
 
 import msgspec
 
-from consilium.applications.vaccination.model.entry import PersonName, Vaccination, name_words
+from consilium.applications.vaccination.model.entry import PersonName, Vaccination
+from consilium.formats import person_matching
 
 State = Literal["awaiting", "certified", "revoked"]
 
@@ -53,14 +54,15 @@ def has_same_facts(report: Vaccination, other_report: Vaccination) -> bool:
         strict=True,
     )
     return (
-        is_same_name(report.name, other_report.name)
+        is_same_name(report.name, other_report.name, report.birth_date)
         and (report.birth_date, report.day) == (other_report.birth_date, other_report.day)
         and not set(report.codes).isdisjoint(other_report.codes)
         and all(fact == other_fact or not fact or not other_fact for fact, other_fact in optional_pairs)
     )
 
 
-def is_same_name(name: str, other_name: str) -> bool:
-    """Return whether two names are the same, apart from order, accents, titles and an omitted middle name."""
-    shorter_words, longer_words = sorted((set(name_words(name)), set(name_words(other_name))), key=len)
-    return shorter_words == longer_words or (len(shorter_words) > 1 and shorter_words < longer_words)
+def is_same_name(name: str, other_name: str, birth_date: str = "") -> bool:
+    """Return whether two full names pass the identity check. With a shared `birth_date`, one may omit a Jr."""
+    people = (person_matching.named_person(text, birth_date=birth_date) for text in (name, other_name))
+    check = person_matching.check_people(*people)
+    return check.has_full_name and not check.differing

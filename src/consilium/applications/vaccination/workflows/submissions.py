@@ -58,7 +58,9 @@ async def find_mismatch(
         (submitted_dose.dose.vaccination for submitted_dose in batch if submitted_dose.dose), None
     )
     account_name = (await registry.context.names([account])).get(account)
-    if account_name is None or (vaccination is not None and not is_same_name(account_name, vaccination.name)):
+    if account_name is None or (
+        vaccination is not None and not is_same_name(account_name, vaccination.name, vaccination.birth_date)
+    ):
         return "name"
     try:
         born = (await charts.patient_of(registry, account)).get("birthDate", "")

@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir.values import parts, text
-from consilium.ingest.validation.demographics import Traits
+from consilium.formats.person_matching.traits import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, says_who
 from consilium.ingest.validation.periods import interval
 from consilium.ledger.errors import Refused

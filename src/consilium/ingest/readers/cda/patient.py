@@ -57,6 +57,7 @@ def patient(role: Node, times: Times) -> Json:
             if death_time
             else {"deceasedBoolean": deceased_flag == "true" if deceased_flag else None}
         ),
+        **_multiple_birth(person),
         "address": [_address(address_node) for address_node in role.children("addr")],
         "maritalStatus": concept(person.child("maritalStatusCode")),
         "communication": [
@@ -85,6 +86,17 @@ def reported_death(root: Node, times: Times) -> Json:
                 death_time = times.start(node.child("effectiveTime"))
                 return {"deceasedDateTime": death_time} if death_time else {"deceasedBoolean": True}
     return {}
+
+
+def _multiple_birth(person: Node) -> Json:
+    """Convert the SDTC extensions that say that the patient is a twin, and give the birth order."""
+    indicator, order = person.child("multipleBirthInd"), person.child("multipleBirthOrderNumber")
+    if indicator.peek("value") != "true":
+        return {}
+    indicator.take("value")
+    if order.peek("value") in tuple("123456789"):
+        return {"multipleBirthInteger": int(order.take("value"))}
+    return {"multipleBirthBoolean": True}
 
 
 def _numbers(role: Node) -> list[Json]:

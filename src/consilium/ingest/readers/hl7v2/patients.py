@@ -62,6 +62,7 @@ def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
         deceasedDateTime=death_time,
         deceasedBoolean=is_dead if death_time is None else None,
         address=each(_address, pid, 11),
+        **_multiple_birth(pid),
     )
 
 
@@ -92,6 +93,16 @@ def numbers(segment: Segment, authority: str) -> list[Json]:
         number if "system" in number or not authority else {**number, "system": authority}
         for number in identifiers
     ]
+
+
+def _multiple_birth(pid: Segment) -> Json:
+    """Convert PID-24 and PID-25. Many senders give every single child the birth order 1, which says nothing."""
+    indicator, order = pid.peek(24).upper(), pid.peek(25)
+    has_order = order in tuple("123456789")
+    if indicator != "Y" and (indicator or not has_order or order == "1"):
+        return {}
+    pid.text(24)
+    return {"multipleBirthInteger": int(pid.text(25))} if has_order else {"multipleBirthBoolean": True}
 
 
 def _type(number: Json) -> str:

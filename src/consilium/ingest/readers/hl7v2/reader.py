@@ -129,12 +129,13 @@ class _File:
         """Yield a patient's Patient (on its first occurrence), their converted resources, and the original."""
         location, survey, pid = f"line {message.line}", self.survey, part.all("PID")[0]
         numbers = patients.numbers(pid, part.authority)
-        key, message_patient, original_version = (
+        number, message_patient, original_version = (
             patients.key(numbers),
             part.patient(numbers),
             message_version(part),
         )
-        if key in survey.ambiguous_keys:
+        key = None if number is None else survey.key_of(number, message_patient)
+        if number in survey.ambiguous_numbers:
             reason = (
                 "its record number is used by patients with different names, birth dates or sexes in this file: "
                 "import them separately"

@@ -12,6 +12,8 @@ import uuid
 from dataclasses import dataclass, field
 from typing import IO, Final
 
+from consilium.formats.person_matching.check import check_identity
+from consilium.formats.person_matching.traits import SALT_BYTES, Traits, joined, read_traits
 from consilium.ingest.readers.converted import Json, document_namespace
 from consilium.ingest.readers.hl7v2 import identity, patients as people
 from consilium.ingest.readers.hl7v2.framing import Message, messages
@@ -20,13 +22,6 @@ from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.hl7v2.versions import patient_version
 from consilium.ingest.readers.reader import MergeAssertion
-from consilium.ingest.validation.demographics import (
-    SALT_BYTES,
-    Traits,
-    is_another_person,
-    joined,
-    read_traits,
-)
 from consilium.ingest.validation.partial_updates import DEATH, completed, has_element, kept_elements
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
 from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion
@@ -35,6 +30,8 @@ from consilium.ledger.errors import Refused
 MESSAGES_MAX: Final = 1_000_000
 """The limit per file, because a summary of each message stays in memory."""
 PATIENTS_MAX: Final = 100_000
+PEOPLE_PER_NUMBER_MAX: Final = 4
+"""The most people under one record number that a file can hold. With more, all their messages are rejected."""
 
 _SALT: Final = bytes(SALT_BYTES)
 """A fixed salt is safe, because these hashes never leave memory."""
@@ -42,7 +39,11 @@ _SURVEYED: Final = frozenset({"MSH", "EVN", "PID", "ARV", "PV1", "MRG", "AL1", "
 _SNAPSHOTS: Final = {"AL1": False, "DG1": True, "PV1": True}
 """The segments that ADT messages repeat as snapshots, and whether each is per visit."""
 
-Key = tuple[str, str]
+_IDENTITY_ELEMENTS: Final = ("name", "birthDate", "gender", "multipleBirthBoolean", "multipleBirthInteger")
+
+RecordNumber = tuple[str, str]
+Key = tuple[RecordNumber, int]
+"""A record number, and the position of a person among those who appear under it, such as twins."""
 
 
 @dataclass(slots=True)
@@ -62,9 +63,15 @@ class Survey:
     seen_pid_hashes: set[int] = field(default_factory=set)
     """The hashes of the PID segments seen, so that each is parsed only once."""
     traits: dict[Key, Traits] = field(default_factory=dict)
-    ambiguous_keys: set[Key] = field(default_factory=set)
-    """The record numbers that appear to belong to two different people."""
+    other_people: dict[tuple[RecordNumber, str], int] = field(default_factory=dict)
+    """The position of each person but the first under a record number, by the number and their demographics."""
+    ambiguous_numbers: set[RecordNumber] = field(default_factory=set)
+    """The record numbers that appear to belong to too many people."""
     claims: list[MergeAssertion] = field(default_factory=list)
+
+    def key_of(self, number: RecordNumber, patient: Json) -> Key:
+        """Return the key of the person whom a message describes."""
+        return number, self.other_people.get((number, _demographics(patient)), 0) if self.other_people else 0
 
     def is_latest_snapshot(
         self, patient_key: Key, message: ParsedMessage, message_index: int, segment_name: str
@@ -121,24 +128,18 @@ def _is_known(survey: Survey, message: Message) -> bool:
 
 def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) -> None:
     numbers = people.numbers(message.all("PID")[0], message.authority)
-    patient_key = people.key(numbers)
-    if patient_key is None:
+    number = people.key(numbers)
+    if number is None:
         return
-    if patient_key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
-        raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
     # A merge message has little more than identifiers.
     is_admission = message.kind == "ADT" and not is_about_merge(message)
     patient = message.patient(numbers)
+    patient_key = _assign_person(survey, number, patient, is_admission=is_admission)
+    if patient_key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
+        raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
     message_traits = read_traits(patient, _SALT)
-    earlier_traits = survey.traits.setdefault(patient_key, message_traits)
-    # An ADT message may correct an earlier one, but must not hide that an earlier result names someone else.
-    is_registered = (
-        patient_key in survey.versions and survey.versions[patient_key].sent_ms != BEFORE_ANY_ADT_MS
-    )
-    if is_another_person(earlier_traits, message_traits, may_rename=is_admission and is_registered):
-        survey.ambiguous_keys.add(patient_key)
-    survey.traits[patient_key] = joined(earlier_traits, message_traits)
-    new_version = patient_version(message, patient_key)
+    survey.traits[patient_key] = joined(survey.traits.get(patient_key, message_traits), message_traits)
+    new_version = patient_version(message, number)
     old_version, old_patient = (
         survey.versions.get(patient_key, new_version),
         survey.patients.get(patient_key, {}),
@@ -166,6 +167,33 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
             survey.latest_snapshots[snapshot_hash] = max(
                 survey.latest_snapshots.get(snapshot_hash, version), version
             )
+
+
+def _assign_person(survey: Survey, number: RecordNumber, patient: Json, *, is_admission: bool) -> Key:
+    """Return the key of the first person under a record number against whom a message passes the identity check.
+
+    The importer then checks each person against the chart, so that a twin's message does not hold back the patient's.
+    """
+    if (known_key := survey.key_of(number, patient))[1]:
+        return known_key
+    for position in range(PEOPLE_PER_NUMBER_MAX):
+        key = (number, position)
+        if key in survey.traits:
+            # An ADT message may correct an earlier one, but must not hide that an earlier result names someone else.
+            is_correction = is_admission and survey.versions[key].sent_ms != BEFORE_ANY_ADT_MS
+            if check_identity(
+                survey.traits[key], patient, "admission" if is_correction else "record"
+            ).is_doubtful:
+                continue
+        if position:
+            survey.other_people[number, _demographics(patient)] = position
+        return key
+    survey.ambiguous_numbers.add(number)
+    return number, 0
+
+
+def _demographics(patient: Json) -> str:
+    return json.dumps([patient.get(element) for element in _IDENTITY_ELEMENTS])
 
 
 def _completed(patient: Json, other_patient: Json, elements: list[str]) -> Json:

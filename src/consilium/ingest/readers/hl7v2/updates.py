@@ -30,6 +30,8 @@ _ELEMENTS: Final[dict[str, dict[int, tuple[str, ...]]]] = {
         11: ("address",),
         13: ("telecom",),
         14: ("telecom",),
+        24: ("multipleBirth",),
+        25: ("multipleBirth",),
         29: (DEATH,),
         30: (DEATH,),
     },

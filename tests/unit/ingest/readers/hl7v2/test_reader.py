@@ -105,11 +105,14 @@ def test_a_file_with_several_patients_is_split_by_patient(tmp_path):
     reader.close()
 
 
-def test_a_record_number_shared_by_two_people_is_rejected():
+def test_two_people_under_one_record_number_stay_apart_and_more_than_four_are_rejected():
     """A laboratory that serves two hospitals, and does not say whose numbers these are."""
     one, other = {3: "12", 5: "Muster^Max", 7: "19800101"}, {3: "12", 5: "Beispiel^Eva", 7: "19551224"}
     found = Converted(result(person=one) + result(person=other) + result())
-    assert len(found.faults) == 2
+    assert (len(found.all("Patient")), len(found.originals), found.faults) == (3, 3, [])
+    people = [one | {7: f"19{decade}00101"} for decade in range(3, 8)]
+    found = Converted("".join(result(person=person) for person in people) + result())
+    assert len(found.faults) == 5
     assert "its record number is used by patients with different names" in found.faults[0]
     assert len(found.originals) == 1
 
