@@ -128,6 +128,7 @@ if TYPE_CHECKING:
     from consilium.appkit.node_jobs import NodeContext
     from consilium.appkit.patient_calls import PatientCall, PatientRequest
     from consilium.appkit.patient_logins import LoggedInPatient, PatientLogins, PatientProvider
+    from consilium.appkit.patient_registry import DuplicatePage, PatientRegistry, RegisteredPatient
     from consilium.appkit.person_chart import PersonChart
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.route_context import Caller, Context, JobContext
@@ -187,6 +188,7 @@ __all__ = [
     "DemoStaff",
     "DemoWitness",
     "Desk",
+    "DuplicatePage",
     "Earned",
     "EarnedBy",
     "EarningKey",
@@ -218,12 +220,14 @@ __all__ = [
     "PatientCall",
     "PatientLogins",
     "PatientProvider",
+    "PatientRegistry",
     "PatientRequest",
     "Payments",
     "PersonChart",
     "Priced",
     "PrivacyHooks",
     "Problem",
+    "RegisteredPatient",
     "Report",
     "Request",
     "Response",

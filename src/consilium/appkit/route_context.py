@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from consilium.appkit.patient_logins import PatientLogins
+    from consilium.appkit.patient_registry import PatientRegistry
     from consilium.appkit.person_chart import PersonChart
     from consilium.appkit.staff_actions import Desk
     from consilium.client.rpc import Committed
@@ -111,6 +112,10 @@ class Context(JobContext, Protocol):
     @property
     def desk(self) -> Desk:
         """This request's context, in the form that a staff action receives."""
+
+    @property
+    def registry(self) -> PatientRegistry:
+        """The institution's register of patients, in which reception finds matches and corrects details."""
 
     @property
     def idempotency_key(self) -> str:

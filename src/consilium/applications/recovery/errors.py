@@ -16,6 +16,11 @@ BAD_REQUEST_FILE: Final = Refusal(
     "The file is not a valid request to appoint a guardian.",
     "Ask the requesting institution to save the request again.",
 )
+DETAILS_CHANGED: Final = Refusal(
+    "recovery.details_changed",
+    "Someone else has changed the patient's details meanwhile.",
+    "Read the details again, and repeat the correction.",
+)
 HAS_GUARDIAN: Final = Refusal(
     "recovery.has_guardian",
     "The patient has a guardian, whose appointment would end if the patient took over the account.",
@@ -30,6 +35,11 @@ INVITATION_ENDED: Final = Refusal(
     "recovery.invitation_ended",
     "The invitation is unknown, has expired, or has been used, replaced or withdrawn.",
     "Ask the institution for a new invitation.",
+)
+LIKELY_MATCH: Final = Refusal(
+    "recovery.likely_match",
+    "The institution has a patient who may be the same person.",
+    "Check the patients that the route `matches` returns. If none is this person, list them in `distinct_from`.",
 )
 LOGIN_FAILED: Final = Refusal(
     "recovery.login_failed",
@@ -95,9 +105,11 @@ WRONG_NUMBER: Final = Refusal(
 REFUSALS: Final = declared(
     BACKUP_INCOMPLETE,
     BAD_REQUEST_FILE,
+    DETAILS_CHANGED,
     HAS_GUARDIAN,
     HAS_OWN_KEY,
     INVITATION_ENDED,
+    LIKELY_MATCH,
     LOGIN_FAILED,
     NEEDS_RECEPTION,
     NO_BACKUP,

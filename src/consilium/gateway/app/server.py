@@ -52,7 +52,7 @@ from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.ihe import cross_reference
-from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.ihe.backfill import DUPLICATES_INTERVAL_S, IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
@@ -247,6 +247,7 @@ async def serve(
     )
     trail = context.audit.trail if context.audit else None
     patients = Patients(session, hospital.known_patients, hospital.systems)
+    backfill = IndexBackfill(exchange.journal, session)
     services = Services(
         session,
         database,
@@ -260,6 +261,7 @@ async def serve(
         context.portal_url,
         smart.patient_logins if smart else None,
         smart.staff if smart else None,
+        backfill=backfill,
     )
     services = replace(services, read_person=PersonCharts(services, charts).read)
     stores.senders.writes.filed_policy = await asyncio.to_thread(_filed_policy, services, exchange.journal)
@@ -329,7 +331,6 @@ async def serve(
     health = GatewayHealth(
         session.rpc, charts, database, await asyncio.to_thread(built_in_schemas), context.recorder
     )
-    backfill = IndexBackfill(exchange.journal, session)
     patient_search = StaffPatientSearch(exchange.directory, backfill, gate, session)
     routes = routes_of(
         token_resolver,
@@ -422,6 +423,9 @@ async def serve(
             asyncio.create_task(upkeep(filed_entries.POLL_INTERVAL_S, release_filed), name="gateway.filing"),
             asyncio.create_task(
                 upkeep(reminders.POLL_INTERVAL_S, care_plans.reminders.run), name="gateway.reminders"
+            ),
+            asyncio.create_task(
+                upkeep(DUPLICATES_INTERVAL_S, backfill.find_duplicates), name="gateway.duplicates"
             ),
             asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
         ]

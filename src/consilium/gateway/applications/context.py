@@ -21,6 +21,7 @@ from consilium.database import Database, chart_entries
 from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications import categories
 from consilium.gateway.applications.idempotency import Attempt
+from consilium.gateway.applications.patient_registry import GatewayPatientRegistry
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
@@ -33,6 +34,7 @@ from consilium.gateway.gate.token_limits import (
     require_patient,
     require_scope,
 )
+from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.directory import PatientDirectory
 from consilium.gateway.rest.addresses import ROOT
 from consilium.gateway.rest.responses import decode, encode
@@ -67,6 +69,7 @@ class Services:
     patient_logins: PatientLogins | None = None
     staff: Staff | None = None
     read_person: Callable[[FhirRequester, bytes, Collection[str]], Awaitable[PersonChart]] | None = None
+    backfill: IndexBackfill | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +171,14 @@ class RouteContext(ApplicationContext):
             request_facts.report_read,
             request_facts.report_refusal,
             self.withheld_categories,
+        )
+
+    @property
+    def registry(self) -> GatewayPatientRegistry:
+        """The institution's register of patients."""
+        services, requester = self.services, replace(self._requester, scopes=UnrestrictedScopes())
+        return GatewayPatientRegistry(
+            services.directory, services.gate, services.senders.writes.queue, requester, services.backfill
         )
 
     @property

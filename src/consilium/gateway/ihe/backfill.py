@@ -15,7 +15,7 @@ from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.session import Session
 from consilium.database import recorded_deaths
 from consilium.formats.fhir.patient_details import is_deceased
-from consilium.ingest.matching import patient_index, recorded_care
+from consilium.ingest.matching import duplicates, patient_index, recorded_care
 from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
@@ -23,6 +23,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
 ACCOUNTS_PER_QUERY: Final = 100
+DUPLICATES_INTERVAL_S: Final = 5.0
 
 _log = structlog.get_logger("gateway")
 
@@ -56,6 +57,11 @@ class IndexBackfill:
                 if patient_records := await self._readable_patient_records(account):
                     await self._note_care_and_deaths(account, patient_records)
             self._last_checked_ref = max(map(self._database.patient_ref, accounts), default=None)
+
+    async def find_duplicates(self) -> None:
+        """Compare the newly indexed patients with the others, a few at a time."""
+        while await self._database.run(duplicates.check_some, self._database):
+            pass
 
     async def is_complete(self) -> bool:
         """Return whether the pass has no account left to index."""

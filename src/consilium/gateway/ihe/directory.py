@@ -104,6 +104,11 @@ class PatientDirectory:
             )
         return await self.with_merged(requester, findable_patients)
 
+    def count_lookup(self, requester: FhirRequester, search: bytes) -> None:
+        """Count a new search against a person's hourly limit. Raises Refused `gateway.too_often`."""
+        if not requester.automated:
+            self._lookups.take_numbers(requester.session.identity, [search])
+
     async def findable(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[bytes]:
         """Return the distinct patients whom neither the token nor the ledger hides from the requester."""
         patients_in_scope = covered_patients(requester, patients)

@@ -1,17 +1,19 @@
-"""The index of the institution's own patients by identifier and demographics. It stores only keyed hashes."""
+"""The index of the institution's own patients by identifier and demographics. Its terms are keyed hashes."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.formats.person_matching import candidate_keys
 from consilium.ingest.matching.search_terms import TERMS_VERSION, Term, terms_of
-from consilium.ingest.matching.tables import ACCOUNTS, PATIENT_RECORDS, TERMS
+from consilium.ingest.matching.tables import ACCOUNTS, DETAILS, PATIENT_RECORDS, TERMS
 
+_COMPARED_ELEMENTS: Final = ("name", "birthDate", "gender", "address", "telecom", "multipleBirthInteger")
 _HAS_TERM: Final = sa.select(TERMS.c.term).where(
     TERMS.c.term == sa.bindparam("term"), TERMS.c.patient == sa.bindparam("of")
 )
@@ -24,11 +26,33 @@ def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: b
     database = transaction.database
     marker = database.lookup("intake.indexed", resource, TERMS_VERSION)
     if transaction.execute(_HAS_TERM, {"term": marker, "of": patient}).first() is None:
+        parsed_resource = json.loads(resource)
+        note_details(transaction, patient, parsed_resource)
         # A resource without terms leaves no row, so that the account still counts as not indexed.
-        hashes = _hash_terms(database, terms_of(json.loads(resource)))
+        hashes = _hash_terms(database, terms_of(parsed_resource))
         if hashes:
             hashes += [marker, _version_marker(database)]
             transaction.insert_new(TERMS, [{"term": term_hash, "patient": patient} for term_hash in hashes])
+
+
+def note_details(transaction: DatabaseTransaction, patient: PatientRef, resource: Mapping[str, Any]) -> None:
+    """Store a Patient's demographics and blocking keys for `duplicates`. Absent elements keep their values."""
+    encrypted = transaction.execute(sa.select(DETAILS.c.details).where(DETAILS.c.patient == patient)).scalar()
+    stored_details = {} if encrypted is None else json.loads(transaction.decrypt(encrypted))
+    details = {**stored_details, **{name: resource[name] for name in _COMPARED_ELEMENTS if name in resource}}
+    if details != stored_details:
+        encrypted = transaction.encrypt(patient, json.dumps(details).encode())
+        transaction.upsert(DETAILS, {"patient": patient, "is_checked": False, "details": encrypted})
+        keys = match_keys(transaction.database, details)
+        transaction.insert_new(TERMS, [{"term": key, "patient": patient} for key in keys])
+
+
+def match_keys(database: Database, patient: Mapping[str, Any]) -> list[bytes]:
+    """Return the hashed blocking keys. A name is also joined to the birth date, in case both are common."""
+    keys = candidate_keys(patient)
+    dates, names = ([key for key in keys if key.startswith(kind)] for kind in ("born:", "name:"))
+    keys |= {f"{date} {name}" for date in dates for name in names}
+    return [database.lookup("intake.match_key", key.encode("utf-8", "surrogatepass")) for key in keys]
 
 
 def add_identifiers(
@@ -44,7 +68,7 @@ def add_recorded(database: Database, account: bytes, resources_by_id: Mapping[by
     patient = database.patient_ref(account)
     with database.write() as transaction:
         if transaction.execute(ACCOUNTS.select().where(ACCOUNTS.c.patient == patient)).first() is not None:
-            for resource in resources_by_id.values():
+            for resource in reversed(list(resources_by_id.values())):
                 add_terms(transaction, patient, resource)
             record_id = next(iter(resources_by_id))
             transaction.upsert(

@@ -15,8 +15,8 @@ from consilium.formats.fhir.values import parts, text
 from consilium.formats.text_search import folded
 from consilium.ingest.matching.name_words import stored_words
 
-TERMS_VERSION: Final = 2
-"""Raise this number if `terms_of` gains terms. The gateway then indexes every account again."""
+TERMS_VERSION: Final = 3
+"""Raise this number if the index gains terms or keys. The gateway then indexes every account again."""
 TERMS_PER_RESOURCE_MAX: Final = 256
 NAME_WORDS_MAX: Final = 64
 NAME_PARTS: Final = {"family": "family", "given": "given", "name": "text"}

@@ -97,6 +97,23 @@ PATIENT_RECORDS: Final = SCHEMA.table(
     sa.Column("record", sa.LargeBinary, nullable=False),
 )
 """The id of the Patient record of each account that was indexed from the ledger instead of by an import."""
+DETAILS: Final = SCHEMA.table(
+    "details",
+    patient_column(primary_key=True),
+    sa.Column("is_checked", sa.Boolean, nullable=False, index=True),
+    sa.Column("details", sa.LargeBinary, nullable=False),
+)
+"""Each account's latest demographics, and whether they have been compared with other patients' (`duplicates`)."""
+PAIRS: Final = SCHEMA.table(
+    "pairs",
+    patient_column(primary_key=True),
+    sa.Column("pair", sa.LargeBinary, primary_key=True),
+    sa.Column("number", sa.BigInteger, nullable=False, index=True),
+    sa.Column("state", sa.Text, nullable=False),
+    sa.Column("account", sa.LargeBinary, nullable=False),
+    sa.Index("ix_intake_pairs_state", "state", "number"),
+)
+"""One row for each account of a pair that may be one person. `state` is the pair's grade, or `dismissed`."""
 
 
 @SCHEMA.migration
@@ -119,6 +136,19 @@ def _add_summaries(operations: Operations, transaction: DatabaseTransaction) -> 
 @SCHEMA.migration
 def _list_patient_records_in_summaries(operations: Operations, transaction: DatabaseTransaction) -> None:
     """Stop earlier releases from reading the longer summaries. Each chart's next import extends its summary."""
+
+
+@SCHEMA.migration
+def _add_duplicates(operations: Operations, transaction: DatabaseTransaction) -> None:
+    for table in (DETAILS, PAIRS):
+        table.create(transaction.connection, checkfirst=True)
+
+
+@SCHEMA.before_erasure
+def _forget_pairs(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Delete the other patients' rows of an erased patient's pairs."""
+    for row in list(transaction.rows_of(PAIRS, patient)):
+        transaction.execute(PAIRS.delete().where(PAIRS.c.number == row.number))
 
 
 @SCHEMA.after_restore

@@ -1,7 +1,7 @@
 // What the reception pages share: the patient that the gateway describes, and the fields that find one.
 
 import { short } from "consilium-web/portal/parts/names.js";
-import { download, type Field, type FormValues, type FoundPatient, isoDay, t } from "consilium-web/portal/parts/kit.ts";
+import { download, type Field, type FoundPatient, t } from "consilium-web/portal/parts/kit.ts";
 
 export interface Patient {
   account: string;
@@ -24,15 +24,8 @@ const GUARDIANSHIP_QUARTERS_MAX = 20;
 
 export const textField = (name: string, label: string): Field => ({ name, label, maxLength: TEXT_CHARS_MAX });
 
-export const searchFields = (): Field[] => [
-  textField("number", t("reception.number")),
-  { name: "born", type: "date", label: t("reception.born"), max: isoDay(new Date()) },
-];
-
-export const searchOf = (values: FormValues): { number: string; born: string } => ({ number: values.text("number"), born: values.text("born") });
-
 /** Returns the search for a picked patient. The route needs a whole date, and accepts any day of a recorded year or month. */
-export const searchFor = ({ id, born }: FoundPatient): { number: string; born: string } => ({ number: id, born: born + "1900-01-01".slice(born.length) });
+export const searchFor = ({ id, born }: Pick<FoundPatient, "id" | "born">): { number: string; born: string } => ({ number: id, born: born + "1900-01-01".slice(born.length) });
 
 export const nameOrId = (name: string, account: string): string => name || t("reception.stranger", { id: short(account) });
 

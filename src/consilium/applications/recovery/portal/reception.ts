@@ -5,19 +5,25 @@ import type { Channel } from "consilium-web/client/pairing.ts";
 import { pairingHost } from "consilium-web/portal/account/host.ts";
 import type { AccountOffer, GuardianOffer } from "consilium-web/portal/account/offers.ts";
 import { openChart } from "consilium-web/portal/chart/open-chart.ts";
-import { actionButton, bullets, form, type FormValues, type FoundPatient, InputError, patientPicker, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { actionButton, bullets, type Field, form, type FormValues, type FoundPatient, InputError, patientPicker, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { short } from "consilium-web/portal/parts/names.js";
 import { quarterDay } from "consilium-web/portal/account/quarter-day.ts";
 import { remember, remembered } from "consilium-web/portal/work/chart-source.js";
-import { nameOrId, type Patient, quarterDays, saveRequest, searchFields, searchFor, searchOf, textField } from "./desk.ts";
+import { nameOrId, type Patient, quarterDays, saveRequest, searchFor, textField } from "./desk.ts";
+import { type Details, detailsFields, detailsOf, type Likeness, likenessNotes, type Person, personSummary } from "./details.ts";
 import { type Invitation, invitationLetter } from "./invitation.ts";
 
 const HOUR_MS = 60 * 60 * 1000;
 
-type Task = "register" | "claim" | "invite" | "recovery" | "guardian" | "end";
+type Task = "register" | "correct" | "claim" | "invite" | "recovery" | "guardian" | "end";
+
+interface Match {
+  person: Person;
+  likeness: Likeness;
+}
 
 class ReceptionPage extends WorkPage {
-  static override properties = { found: { state: true }, task: { state: true }, isChecked: { state: true }, appointment: { state: true }, invitation: { state: true }, failure: { state: true } };
+  static override properties = { found: { state: true }, task: { state: true }, isChecked: { state: true }, appointment: { state: true }, invitation: { state: true }, failure: { state: true }, similarPatients: { state: true } };
   protected readonly application = "recovery";
   declare found: Patient | undefined;
   declare task: Task | undefined;
@@ -28,6 +34,11 @@ class ReceptionPage extends WorkPage {
   declare invitation: Invitation | undefined;
   /** Why the picked patient could not be opened. */
   declare failure: unknown;
+  /** The patients who resemble the one who is being registered. */
+  declare similarPatients: Match[] | undefined;
+  #newPatient: (Details & { number: string }) | undefined;
+  /** The details that are being corrected. */
+  #person: Person | undefined;
   #institution = "";
   #search = { number: "", born: "" };
   #recordNumber = "";
@@ -41,6 +52,7 @@ class ReceptionPage extends WorkPage {
   /** Shows a patient or a task, and removes the confirmation of the previous one. */
   async #show(found: Patient | undefined, task?: Task, notice = ""): Promise<void> {
     [this.found, this.task, this.isChecked, this.appointment, this.invitation] = [found, task, false, undefined, undefined];
+    [this.similarPatients, this.#newPatient] = [undefined, undefined];
     await this.refresh(notice);
     if (!notice) this.querySelector<HTMLElement>("h2, input[type=search]")?.focus();
   }
@@ -60,7 +72,7 @@ class ReceptionPage extends WorkPage {
     if (!task || task === "register") return this.#summary(found);
     return html`<p>${this.#button(t("shell.back"), () => this.#show(found), "link")}</p>
       <h2 tabindex="-1">${t(`reception.${task}.title`, { name: found.name })}</h2>
-      ${task === "guardian" ? this.#guardian(found) : task === "end" ? this.#ending(found) : task === "invite" ? this.#invitation(found) : this.#newDevice(found, task)}`;
+      ${task === "correct" ? this.#person && this.#correction(this.#person) : task === "guardian" ? this.#guardian(found) : task === "end" ? this.#ending(found) : task === "invite" ? this.#invitation(found) : this.#newDevice(found, task)}`;
   }
 
   #finder(): unknown {
@@ -68,7 +80,7 @@ class ReceptionPage extends WorkPage {
       <p>${this.#button(t("reception.register"), () => this.#show(undefined, "register"))}</p>`;
   }
 
-  async #open(match: FoundPatient | null): Promise<void> {
+  async #open(match: Pick<FoundPatient, "id" | "born" | "numbers"> | null): Promise<void> {
     this.failure = null;
     if (!match) return;
     const search = (this.#search = searchFor(match));
@@ -82,15 +94,61 @@ class ReceptionPage extends WorkPage {
   }
 
   #registration(): unknown {
+    if (this.similarPatients) return this.#likelyMatches(this.similarPatients);
+    const [given, family, born, ...contacts] = detailsFields(this.#newPatient);
+    const number = { ...textField("number", t("reception.number")), value: this.#newPatient?.number } as Field;
     return html`<h2 tabindex="-1">${t("reception.register")}</h2><p>${t("reception.register.why")}</p>${form({
       button: t("reception.register.submit"),
-      fields: [textField("given", t("reception.given")), textField("family", t("reception.family")), ...searchFields()],
+      fields: [given, family, number, born, ...contacts],
       secondary: this.#button(t("shell.back"), () => this.#show(undefined)),
+      submit: (values, key) => {
+        this.#newPatient = { ...detailsOf(values), number: values.text("number") };
+        return this.#register([], key);
+      },
+    })}`;
+  }
+
+  /** Registers the patient, unless there is a likely match that is not among the accounts in `distinctFrom`. */
+  async #register(distinctFrom: string[], key: string): Promise<void> {
+    if (!this.#newPatient) return;
+    const { number, ...details } = this.#newPatient;
+    const matches = await this.api.post<Match[]>("matches", details, "");
+    if (matches.some(({ person }) => !distinctFrom.includes(person.account))) {
+      this.similarPatients = matches;
+      await this.updateComplete;
+      return this.querySelector<HTMLElement>("h2")?.focus();
+    }
+    const patient = await this.api.post<Patient>("patients", { ...details, number, distinct_from: distinctFrom }, key);
+    [this.#search, this.#recordNumber] = [{ number, born: details.born }, number];
+    await this.#show(patient, undefined, t("reception.registered", { name: patient.name }));
+  }
+
+  #likelyMatches(matches: Match[]): unknown {
+    const open = ({ account, born, numbers }: Person) => this.#open({ id: account, born, numbers });
+    return html`<h2 tabindex="-1">${t("reception.matches.title")}</h2><p>${t("reception.matches.why")}</p>
+      ${matches.map(({ person, likeness }) => html`<section class="card">${personSummary(person)}${likenessNotes(likeness)}
+        <p>${this.#button(t("reception.matches.open", { name: person.name }), () => open(person), "")}</p></section>`)}
+      <cs-refusal .error=${this.failure}></cs-refusal>${form({
+        button: t("reception.matches.submit"),
+        fields: [{ name: "checked", type: "checkbox", label: t("reception.matches.checked") }],
+        secondary: this.#button(t("shell.back"), () => (this.similarPatients = undefined)),
+        submit: (_, key) => this.#register(matches.map(({ person }) => person.account), key),
+      })}`;
+  }
+
+  async #startCorrection(patient: Patient): Promise<void> {
+    this.#person = await this.api.post<Person>("details", { patient: patient.account }, "");
+    await this.#show(patient, "correct");
+  }
+
+  #correction(person: Person): unknown {
+    return html`<p>${t("reception.correct.why")}</p>${form({
+      button: t("reception.correct.submit"),
+      fields: detailsFields(person),
       submit: async (values, key) => {
-        this.#search = searchOf(values);
-        this.#recordNumber = this.#search.number;
-        const patient = await this.api.post<Patient>("patients", { ...this.#search, given: values.text("given"), family: values.text("family") }, key);
-        await this.#show(patient, undefined, t("reception.registered", { name: patient.name }));
+        const { account, born, name } = await this.api.post<Person>("corrections", { ...detailsOf(values), patient: person.account, version: person.version }, key);
+        this.#search = searchFor({ id: account, born });
+        await this.#finish(t("reception.correct.done", { name }));
       },
     })}`;
   }
@@ -118,6 +176,7 @@ class ReceptionPage extends WorkPage {
         ${this.may("visit.book") ? this.#button(t("reception.book"), () => this.#book(patient)) : nothing}
         ${canEnrol ? task("claim", "") : nothing}${canInvite ? task("invite") : nothing}${task("guardian")}${patient.is_managed ? nothing : task("recovery")}
         ${patient.has_strict_powers && guardians.length ? task("end") : nothing}
+        ${actionButton({ label: t("reception.correct"), run: () => this.#startCorrection(patient) })}
       </div>
       <p>${this.#button(t("reception.next"), () => this.#show(undefined), "link")}</p>`;
   }

@@ -14,6 +14,7 @@ from consilium.applications.recovery.errors import (
     NO_PATIENT_LOGIN,
 )
 from consilium.applications.recovery.routes import (
+    details,
     endings,
     enrolment,
     guardians,
@@ -21,6 +22,7 @@ from consilium.applications.recovery.routes import (
     logins,
     patients,
     recoveries,
+    registry,
 )
 from consilium.applications.recovery.routes.settings import Settings
 from consilium.client import drafts
@@ -36,7 +38,7 @@ _BY_LOGIN: Final = "The body has the patient identity provider's response, and t
 
 ROUTES: Final = Routes(
     permissions={
-        "enrol": "Register patients, and hand a managed account to the patient's device.",
+        "enrol": "Register patients, correct their details, and hand a managed account to the patient's device.",
         "invite": "Create and withdraw invitations to join the portal from home.",
         "appoint": "Request, countersign and submit the appointment of a guardian, and ask to end one.",
         "recover": "Start, approve and cancel the recovery of an account.",
@@ -76,6 +78,53 @@ ROUTES: Final = Routes(
             body=patients.Registration,
             returns=patients.Patient,
             status=201,
+        ),
+        Route(
+            "POST",
+            "matches",
+            registry.matches,
+            "enrol",
+            "List the patients who may be the person whom reception is about to register.",
+            body=details.Details,
+            returns=list[registry.Match],
+            is_read=True,
+        ),
+        Route(
+            "POST",
+            "details",
+            registry.details,
+            "enrol",
+            "Get a patient's name, date of birth and contact details.",
+            body=registry.Account,
+            returns=details.Person,
+            is_read=True,
+        ),
+        Route(
+            "POST",
+            "corrections",
+            registry.correct,
+            "enrol",
+            "Correct a patient's name, date of birth or contact details.",
+            body=registry.Correction,
+            returns=details.Person,
+        ),
+        Route(
+            "GET",
+            "duplicates",
+            registry.duplicates,
+            "enrol",
+            "List the patients who may be registered twice.",
+            query=registry.DuplicatesQuery,
+            returns=registry.Duplicates,
+        ),
+        Route(
+            "POST",
+            "different-people",
+            registry.dismiss,
+            "enrol",
+            "Record that two patients are different people.",
+            body=registry.DifferentPeople,
+            status=204,
         ),
         Route(
             "POST",

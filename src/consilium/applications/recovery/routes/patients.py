@@ -7,15 +7,18 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Context, Request, Response, Retry, RouteError, managed_session
+from consilium.appkit import Context, RegisteredPatient, Request, Response, Retry, RouteError, managed_session
 from consilium.applications.recovery.errors import (
+    LIKELY_MATCH,
     NO_NUMBER_SYSTEM,
     NO_PATIENT,
     NUMBER_TAKEN,
 )
+from consilium.applications.recovery.routes.details import Details, Text, with_details
 from consilium.applications.recovery.routes.majority import latest_term_end_ms
 from consilium.client import CertifiedState, Session, events_of
 from consilium.contracts.api import compartments_of, has_strict_powers, managed, representation, settings
+from consilium.formats.person_matching import Likeness, likeness
 from consilium.ledger.api import Refused
 
 RECORDING_POLL: Final = Retry(first_s=0.1, max_s=0.5, within_s=45)
@@ -23,12 +26,12 @@ RECORDED_EVENTS: Final = ("writing.recorded", "writing.unfounded")
 OPENED_EVENT: Final = "records.compartments_opened"
 ANCHORED_EVENT: Final = "records.anchored"
 NEW_ACCOUNT_MS: Final = 24 * 60 * 60 * 1000
+DISTINCT_PATIENTS_MAX: Final = 100
 MEDICAL_RECORD: Final = {
     "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
 }
 
 Id = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
-Text = Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[^\s\x00-\x1f][^\x00-\x1f]*\Z")]
 
 
 class Search(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -38,11 +41,15 @@ class Search(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     born: date
 
 
-class Registration(Search, frozen=True, forbid_unknown_fields=True):
-    """A new patient's details."""
+class Registration(Details, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """A new patient's details.
 
-    given: Text
-    family: Text
+    `distinct_from` lists the likely matches that the receptionist has confirmed to be other people, and must have them
+    all. If a client omits it, only a probable match prevents the registration.
+    """
+
+    number: Text
+    distinct_from: Annotated[list[Id], msgspec.Meta(max_length=DISTINCT_PATIENTS_MAX)] | None = None
 
 
 class Guardian(msgspec.Struct, frozen=True):
@@ -148,21 +155,37 @@ async def register(context: Context, request: Request) -> Response:
     if not system:
         raise NO_NUMBER_SYSTEM()
     if (patient := await _find_by_number(context, record_number)) is None:
+        await _require_distinct(context, registration)
         resource = {
             "resourceType": "Patient",
             "id": f"new-{context.idempotency_key}",
             "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": record_number}],
-            "name": [{"use": "official", "family": registration.family, "given": [registration.given]}],
-            "birthDate": registration.born.isoformat(),
         }
-        (reference,) = await context.file(resource)
+        (reference,) = await context.file(with_details(resource, registration))
         patient = bytes.fromhex(reference.removeprefix("Patient/"))
     if not await RECORDING_POLL.poll(lambda: _is_recorded(context, patient)):
         raise RouteError(Refused("rpc.timeout", "the new patient is not on the ledger yet"), 503)
     stored_details = (await context.names([patient])).get(patient), await context.birth_date(patient)
-    if stored_details != (f"{registration.given} {registration.family}", registration.born.isoformat()):
+    name = f"{registration.given.strip()} {registration.family.strip()}"
+    if stored_details != (name, registration.born.isoformat()):
         raise RouteError(NUMBER_TAKEN(), 409, field="number")
     return await _describe(context, patient)
+
+
+async def likely_matches(context: Context, details: Details) -> list[tuple[RegisteredPatient, Likeness]]:
+    """Return the institution's patients who resemble these details, the most similar first."""
+    resource = with_details({}, details)
+    patients = await context.registry.likely_matches(resource)
+    matches = [(patient, likeness(resource, patient.resource)) for patient in patients]
+    return [(patient, match) for patient, match in matches if match.grade != "none"]
+
+
+async def _require_distinct(context: Context, registration: Registration) -> None:
+    for patient, match in await likely_matches(context, registration):
+        if registration.distinct_from is None and match.grade != "probable":
+            continue
+        if patient.account.hex() not in (registration.distinct_from or ()):
+            raise RouteError(LIKELY_MATCH(), 409)
 
 
 async def _is_recorded(context: Context, patient: bytes) -> bool:

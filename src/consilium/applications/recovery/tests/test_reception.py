@@ -25,6 +25,7 @@ from consilium.applications.recovery.tests.reception_desk import (
     BORN,
     CLERKS,
     FIRST,
+    REGISTRAR,
     SECOND,
     WAIT_MINUTES,
     Hospitals,
@@ -63,6 +64,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import LAPTOP, PASSPHRASE, Visitor
 from tests.support.servers.notification_servers import notification_servers
 from tests.unit.gateway.smart.hospital import Provider, serving
@@ -819,3 +821,60 @@ async def confirm_online(device, folder):
     await button(tab, "Log in").click()
     await heading(tab, "Your identity is confirmed")
     await tab.page.close()
+
+
+async def test_staff_register_beside_a_match_correct_details_and_move_a_record(hospitals, visitor):
+    story, clerk = Story(hospitals, visitor), hospitals.clerks[FIRST]
+    desk, (first_account, first_number) = await asyncio.gather(
+        story.desk(FIRST), hospitals.patient("Ingrid", "1968-04-12")
+    )
+    number = secrets.token_hex(4)
+    duplicate = {"given": "Ingrid", "family": "Lovelace", "number": number, "born": "1968-04-12"}
+    for body in (duplicate, duplicate | {"given": "Karin", "distinct_from": []}):
+        refusal = await clerk.post("/apps/recovery/patients", body)
+        assert (refusal.status, refusal.code) == (409, "recovery.likely_match")
+
+    await button(desk, "Register a new patient").click()
+    labels = ("First name", "Last name", "Record number", "Date of birth")
+    for label, value in zip(labels, duplicate.values(), strict=True):
+        await desk.page.get_by_label(label).fill(value)
+    await button(desk, "Register").click()
+    await desk.page.get_by_text(first_number).wait_for()
+    await story.look(desk, "reception-matches")
+    await desk.page.get_by_label("none of these people").check()
+    await button(desk, "Register as a new patient").click()
+    await desk.page.get_by_text("Ingrid Lovelace is registered.").wait_for()
+
+    await button(desk, "Correct the details").click()
+    await desk.page.get_by_label("Last name").fill("Berg")
+    await desk.page.get_by_label("Telephone").fill("555-0142")
+    await button(desk, "Save the details").click()
+    await desk.page.get_by_text("The details of Ingrid Berg are saved.").wait_for()
+    (match,) = (await clerk.post("/staff/patients/_search", {"text": number})).json["patients"]
+    assert (match["other_names"], match["phones"]) == (["Ingrid Lovelace"], ["555-0142"])
+
+    await LOCAL_POLL.poll(lambda: clerk.get("/apps/recovery/duplicates"), lambda reply: "Berg" in reply.text)
+    await desk.page.evaluate("location.hash = '#/duplicates'")
+    pair = desk.page.locator("section.card").filter(has_text=number)
+    assert first_account.hex() in await pair.get_by_role("link").get_attribute("href")
+    await story.look(desk, "reception-duplicates")
+    await pair.get_by_role("button", name="They are different people").click()
+    await pair.wait_for(state="detached")
+
+    await hospitals.diagnose(first_account, "195967001", "Asthma")
+    ward = await story.browser()
+    await at_work.log_in(ward, hospitals.cluster, FIRST, REGISTRAR)
+    await ward.page.evaluate(f"location.hash = '#/chart/{first_account.hex()}'")
+    await ward.page.locator("details.line > summary").filter(has_text="Asthma").first.click()
+    await ward.page.get_by_role("link", name="Wrong patient?").click()
+    await pick_patient(ward.page, number, number)
+    await ward.page.get_by_label("Reason").fill("The wrong chart was open.")
+    await story.look(ward, "move-record")
+    await button(ward, "Move the record").click()
+    await ward.page.get_by_role("link", name="Open the chart of Ingrid Berg").click()
+    await ward.page.locator("details.line > summary").filter(has_text="Asthma").first.wait_for()
+    for reader in (hospitals.registrar, await hospitals.gateways[FIRST].service(scope="system/*.rs")):
+        path = f"/fhir/Patient/{first_account.hex()}/$summary"
+        summary = await LOCAL_POLL.poll(partial(reader.get, path), lambda reply: "Asthma" not in reply.text)
+        assert summary.status == 200
+        assert "Asthma" not in summary.text

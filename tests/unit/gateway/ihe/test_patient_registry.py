@@ -1,0 +1,131 @@
+"""Likely matches, corrections and the worklist of duplicates, on the real index and queue."""
+
+import asyncio
+from dataclasses import replace
+from datetime import date
+
+import pytest
+import sqlalchemy as sa
+
+from consilium.applications.recovery.routes.details import Details, person_of, with_details
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
+from consilium.contracts.access.consent import Provision
+from consilium.database import staff_merges
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.applications.patient_registry import GatewayPatientRegistry
+from consilium.gateway.bulk.match.lookup_limit import LookupLimit
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.ledger_limits import LedgerLimits
+from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.ihe.directory import PatientDirectory
+from consilium.ingest.matching import duplicates, patient_index
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.tables import DETAILS, PAIRS, SCHEMA
+from consilium.ingest.queue.pipeline import background_recording
+from consilium.testkit.memory.chain import wallet_of
+from tests.unit.gateway.writes.desk import RECORDED_WITHIN_S, person
+
+pytestmark = pytest.mark.integration
+
+
+def registry_of(desk):
+    database, gate = desk.writes.store.database, Gate(LedgerLimits(desk.care.north))
+    database.prepare(staff_merges.SCHEMA)
+    directory = PatientDirectory(
+        IntakeJournal(database), desk.writes, gate, LookupLimit(desk.writes.clock_ms), ()
+    )
+    backfill = IndexBackfill(IntakeJournal(database), desk.care.north)
+    return GatewayPatientRegistry(directory, gate, desk.road, desk.endpoint.askers.one, backfill)
+
+
+async def register(desk, *people):
+    for resource in people:
+        await desk.put(resource)
+    accounts = [bytes.fromhex(await desk.chart_id("Patient", resource["id"])) for resource in people]
+    await desk.record()
+    return accounts
+
+
+async def worklist(desk, registry):
+    await registry.backfill.run()
+    await registry.backfill.find_duplicates()
+    page = await registry.duplicates("probable", None)
+    assert page.is_complete
+    return sorted(sorted(patient.numbers[0] for patient in pair) for pair in page.pairs)
+
+
+async def test_the_worklist_has_old_and_new_duplicates_until_staff_decide(desk, monkeypatch):
+    with monkeypatch.context() as patch:  # Release bd44bff5d stored neither the details nor their keys.
+        patch.setattr(patient_index, "note_details", lambda *arguments: None)
+        patch.setattr(patient_index, "TERMS_VERSION", 2)
+        first, second = await register(desk, person("p1", "1"), person("p2", "2"))
+    third, _ = await register(desk, person("p3", "3"), person("p4", "4", "Voss", "1990-07-01"))
+    registry, database = registry_of(desk), desk.writes.store.database
+    await registry.backfill.find_duplicates()
+    assert not (await registry.duplicates("probable", None)).is_complete
+    assert await worklist(desk, registry) == [["1", "2"], ["1", "3"], ["2", "3"]]
+    newest, before = duplicates.open_pairs(database, "probable", None, 2)
+    oldest, end = duplicates.open_pairs(database, "probable", before, 2)
+    assert (len(newest), len({*newest, *oldest}), end) == (2, 3, None)
+
+    await registry.dismiss(await registry.find(first), await registry.find(second))
+    await desk.put(person("p1", "1") | {"gender": "female"}, 200)
+    await desk.record()
+    decision = staff_merges.Decision("clerk", 1, "The same person.")
+    with database.write() as transaction:
+        merge = staff_merges.merge_accounts(transaction, second, third, decision)
+    assert await worklist(desk, registry) == [["1", "3"]]
+    with database.write() as transaction:
+        staff_merges.undo(transaction, merge, decision)
+    assert await worklist(desk, registry) == [["1", "3"], ["2", "3"]]
+
+    database.erase(third, [SCHEMA])
+    assert await worklist(desk, registry) == []
+    with database.read() as transaction:
+        assert transaction.execute(sa.select(PAIRS.c.state)).scalars().all() == ["dismissed"] * 2
+        assert not list(transaction.rows_of(DETAILS, third))
+
+
+async def test_a_patient_who_has_blocked_the_requester_is_no_match_and_in_no_pair(desk):
+    first, second = await register(desk, person("p1", "1"), person("p2", "2"))
+    registry, care, lee = registry_of(desk), desk.care, wallet_of("lee")
+    newcomer = person("new", "3", "Udal", "1961-12-04")
+    assert {patient.account for patient in await registry.likely_matches(newcomer)} == {first, second}
+    assert await registry.likely_matches(person("new", "3", "Voss", "1990-07-01")) == []
+
+    await records.enrol(care.north, "practitioner", lee)
+    store = ManagedWallets(desk.writes.store.database)
+    denial = Provision(0, "deny", [lee.identity], None, None, 0, care.north.clock_ms + 86_400_000, False)
+    await consent.grant_provisions(care.session(store.open(store.of_account(first), str)), [denial])
+    await care.tick()
+    registry = replace(registry_of(desk), requester=replace(registry.requester, session=care.session(lee)))
+    assert [patient.account for patient in await registry.likely_matches(newcomer)] == [second]
+    assert await registry.find(first) is None
+    assert await worklist(desk, registry) == []
+
+
+async def test_a_correction_is_a_new_version_that_the_index_and_the_identity_check_follow(desk):
+    email = {"system": "email", "value": "nora@example.org"}
+    account, _ = await register(desk, person("p1", "1") | {"telecom": [email]}, person("p2", "2"))
+    registry = registry_of(desk)
+    assert await worklist(desk, registry) == [["1", "2"]]
+    patient = await registry.find(account)
+    unchanged = Details(given="Nora", family="Udall", born=date(1961, 4, 12), email=email["value"])
+    assert with_details(patient.resource, unchanged) == patient.resource
+
+    details = Details(given="Edith", family="Voss", born=date(1990, 7, 1), phone="555-0100", city="Lund")
+    async with background_recording(desk.road), asyncio.timeout(RECORDED_WITHIN_S):
+        for _ in range(2):
+            await registry.correct(patient, with_details(patient.resource, details))
+    await desk.record()
+    corrected = person_of(await registry.find(account))
+    assert (corrected.name, corrected.born, corrected.numbers) == ("Edith Voss", "1990-07-01", ("1",))
+    assert (corrected.phone, corrected.email, corrected.city) == ("555-0100", "", "Lund")
+    assert (await desk.endpoint.get("Patient/p1"))["meta"]["versionId"] == "2"
+    for query in ("family=Voss", "family=Udall&birthdate=1990-07-01", "phone=555-0100"):
+        assert [found["id"] for found in await desk.search(f"Patient?{query}")] == ["p1"], query
+    assert await worklist(desk, registry) == []
+    await desk.put(
+        person("p1", "1", born="1990-07-01") | {"name": [{"family": "Voss", "given": ["Edith"]}]}, 200
+    )
