@@ -18,6 +18,7 @@ from consilium.formats.person_matching import traits
 from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.match.local_match import find_local
 from consilium.ingest.importer import import_bundle
+from consilium.ingest.matching.legacy_traits import decode, encode
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.identity_cases import AVA, CASES, HELD, JOHN, SAME, Person
@@ -152,9 +153,9 @@ async def test_every_case_on_every_way_in(sources, registration):
 def test_every_case_in_the_check_and_against_demographics_that_a_release_stored(name):
     registered, incoming, outcome = CASES[name]
     stored = traits.read_traits(registered.resource(), bytes(range(16)))
-    check = check_identity(traits.decode(traits.encode(stored)), incoming.resource())
+    check = check_identity(decode(encode(stored)), incoming.resource())
     assert (check.is_doubtful, bool(check.differing)) == (outcome == HELD, outcome != SAME)
-    released = traits.decode(msgspec.msgpack.encode([stored.salt, stored.born, stored.sex, stored.names]))
+    released = decode(msgspec.msgpack.encode([stored.salt, stored.born, stored.sex, stored.names]))
     if not (registered.birth_order or registered.suffix):  # Releases stored neither.
         assert check_identity(released, incoming.resource()) == check
 

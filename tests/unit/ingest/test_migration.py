@@ -8,9 +8,10 @@ from contextlib import closing
 
 from consilium.appkit import plugins
 from consilium.client.crypto import boxes
-from consilium.formats.person_matching import traits as demographics
+from consilium.formats.person_matching.traits import read_traits
 from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus, source_name
 from consilium.gateway.mllp.message_store import ActiveRecordStore
+from consilium.ingest.matching import legacy_traits
 from consilium.ingest.matching.journal import (
     Confirmation,
     IntakeJournal,
@@ -26,7 +27,7 @@ from tests.unit.ingest.journals import plaintext_in, rows_about, rows_of
 ADA, BOB, ERASED, FILE, BUNDLE, GROUP = (letter.encode() * 16 for letter in "ABEFUG")
 OLD, NEW, BOBS, SAME = (letter.encode() * 16 for letter in "onbs")
 KEY, NUMBER = "ab" * 32, "cd" * 32
-TRAITS = demographics.read_traits({"birthDate": "1951-02-03", "gender": "female"}, b"a salt, 16 bytes")
+TRAITS = read_traits({"birthDate": "1951-02-03", "gender": "female"}, b"a salt, 16 bytes")
 
 
 def write(path, tables):
@@ -44,7 +45,7 @@ def test_the_import_journal_is_migrated(database):
     tables = {
         "account (identity, person)": [(ADA, KEY)],
         "number (person, identity, system)": [(NUMBER, ADA, "system")],
-        "traits (identity, marks)": [(ADA, demographics.encode(TRAITS))],
+        "traits (identity, marks)": [(ADA, legacy_traits.encode(TRAITS))],
         "confirmation (identity, file, differing, reason, at_ms)": [(ADA, *confirmed)],
         "class_mark (identity, mark)": [(ADA, b"mark")],
         "import (bundle, file, identity, done)": [(BUNDLE, FILE, ADA, 1), (GROUP, FILE, ADA, 0)],
@@ -96,7 +97,7 @@ def test_the_queue_and_the_message_store_are_migrated(database):
         "standing (topic, reference)": [(b"topic", "Observation/v2-7"), (b"other", "Observation/v2-8")],
         "ending (delivery, reference)": [(b"second", "Observation/v2-8")],
         "spent (reference)": [("Observation/v2-9",)],
-        "person (reference, traits)": [("Patient/v2-1", demographics.encode(TRAITS))],
+        "person (reference, traits)": [("Patient/v2-1", legacy_traits.encode(TRAITS))],
     }
     write(database.folder / "receiving.sqlite", queue)
     write(database.folder / "data/gateway/messages.sqlite", messages)

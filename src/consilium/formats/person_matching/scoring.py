@@ -170,7 +170,8 @@ def _caution(first: Mapping[str, Any], second: Mapping[str, Any], levels: Mappin
         return ""
     given_names = [{name.given for name in _names(patient)} for patient in (first, second)]
     has_other_middle_name = all(
-        one[1:] and other[1:] and one[1][0] != other[1][0] for one, other in product(*given_names)
+        first_name[1:] and second_name[1:] and first_name[1][0] != second_name[1][0]
+        for first_name, second_name in product(*given_names)
     )
     is_same_child = (
         levels["given"] == "same" and levels["gender"] != "different" and not has_other_middle_name
@@ -206,23 +207,27 @@ def _compare_names(first_names: list[_Name], second_names: list[_Name]) -> dict[
 def _compare_given(first: _Name, second: _Name) -> _Level:
     if first.is_newborn or second.is_newborn or not (first.given and second.given):
         return "close" if first.is_newborn and first.given == second.given else "unknown"
-    one, other = first.given[0], second.given[0]
-    if one == other or "".join(first.given) == "".join(second.given):
+    first_name, second_name = first.given[0], second.given[0]
+    if first_name == second_name or "".join(first.given) == "".join(second.given):
         return "same"
-    is_short_form = one.startswith(other) or other.startswith(one)
-    is_middle_name = one in second.given or other in first.given
-    is_nickname = one in formal_names(other) or other in formal_names(one)
-    return "close" if is_short_form or is_middle_name or is_nickname or _is_close(one, other) else "different"
+    is_short_form = first_name.startswith(second_name) or second_name.startswith(first_name)
+    is_middle_name = first_name in second.given or second_name in first.given
+    is_nickname = first_name in formal_names(second_name) or second_name in formal_names(first_name)
+    return (
+        "close"
+        if is_short_form or is_middle_name or is_nickname or _is_close(first_name, second_name)
+        else "different"
+    )
 
 
 def _compare_family(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:
     if not (first and second):
         return "unknown"
-    one, other = "".join(first), "".join(second)
-    if one == other:
+    first_name, second_name = "".join(first), "".join(second)
+    if first_name == second_name:
         return "same"
     shares_a_word = any(len(word) > 3 and word in second for word in first)
-    return "close" if shares_a_word or _is_close(one, other) else "different"
+    return "close" if shares_a_word or _is_close(first_name, second_name) else "different"
 
 
 def _compare_dates(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:

@@ -17,7 +17,6 @@ import msgspec
 
 from consilium.formats.person_matching.names import NAMES_MAX, NO_NAMES, WORDS_MAX, generation_of, words_of
 from consilium.formats.person_matching.scoring import birth_date_of, birth_order_of, sex_of
-from consilium.ledger.errors import Refused
 
 BIRTH_DATE, SEX, NAME = "Patient.birthDate", "Patient.gender", "Patient.name"
 SALT_BYTES: Final = 16
@@ -115,19 +114,6 @@ def joined(stored_traits: Traits, incoming_traits: Traits) -> Traits:
         incoming_traits.is_multiple or stored_traits.is_multiple,
         tuple(born for born in former_born if born not in birth_hashes)[-FORMER_BIRTH_DATES_MAX:],
     )
-
-
-def encode(traits: Traits) -> bytes:
-    """Encode demographics as MessagePack."""
-    return msgspec.msgpack.encode(traits)
-
-
-def decode(raw: bytes) -> Traits:
-    """Decode stored demographics. Raises Refused `records.journal_unusable`."""
-    try:
-        return msgspec.msgpack.decode(raw, type=Traits)
-    except msgspec.DecodeError as error:
-        raise Refused("records.journal_unusable", f"the stored demographics are damaged: {error}") from None
 
 
 def _names(patient: Mapping[str, Any], salt: bytes) -> tuple[Name, ...]:

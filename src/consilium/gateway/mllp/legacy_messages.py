@@ -7,10 +7,10 @@ from typing import Final
 
 from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
-from consilium.formats.person_matching import traits as demographics
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.mllp.message_store import ActiveRecordStore, TopicRecord
 from consilium.gateway.mllp.tables import RETRACTED
+from consilium.ingest.matching import legacy_traits
 from consilium.ledger.errors import Refused
 
 MESSAGES_FILE: Final = "messages.sqlite"
@@ -44,7 +44,7 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
             )
         for reference, encoded_traits in legacy_database.execute("SELECT reference, traits FROM person"):
             try:
-                traits = demographics.decode(encoded_traits)
+                traits = legacy_traits.decode(encoded_traits)
             except Refused as refusal:
                 raise Refused("mllp.unusable", refusal.detail) from None
             store.save_traits(reference, traits)

@@ -13,7 +13,7 @@ from typing import Final
 
 from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
-from consilium.formats.person_matching import traits as demographics
+from consilium.ingest.matching import legacy_traits
 from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson, RecordFingerprint
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 
@@ -50,7 +50,7 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
                 identity,
                 PatientKey(patient_key),
                 tuple(RecordNumber(PatientKey(row["person"]), row["system"]) for row in numbers),
-                None if traits is None else demographics.decode(traits["marks"]),
+                None if traits is None else legacy_traits.decode(traits["marks"]),
             )
             journal.note_known(known_person)
         for identity, *confirmation_fields in rows("confirmation", "ORDER BY at_ms, rowid"):

@@ -432,3 +432,13 @@ async def test_a_body_of_tiny_elements_is_refused_in_bounded_memory(desk, body, 
     finally:
         tracemalloc.stop()
     assert peak < 20 * len(body)
+
+
+async def test_a_conditional_create_does_not_answer_with_the_twin(desk):
+    await desk.put(person("p1", "81221"))
+    condition = {"If-None-Exist": f"identifier={MRN}|81221"}
+    twin = person("x", "81221") | {"name": [{"family": "Udall", "given": ["Cora"]}]}
+    async for _ in before_and_after(desk):
+        _, outcome = await desk.send("POST", "Patient", twin, 422, condition)
+        assert outcome["issue"][0]["details"]["coding"][0]["code"] == "bundle.person_differs"
+        await desk.send("POST", "Patient", person("x", "81221", family="Berg"), 200, condition)

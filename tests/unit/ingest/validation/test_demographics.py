@@ -15,12 +15,11 @@ from consilium.formats.person_matching.traits import (
     NAME,
     SEX,
     Traits,
-    decode,
     differences,
-    encode,
     joined,
     read_traits,
 )
+from consilium.ingest.matching.legacy_traits import decode, encode
 from consilium.ledger.errors import Refused
 
 SALT = bytes(range(16))
