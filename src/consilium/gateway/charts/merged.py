@@ -15,7 +15,9 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.ledger.errors import Refused
 
-NOT_OPENED: Final = frozenset({"gateway.denied", "gateway.reason_required", "gateway.unreachable"})
+NOT_OPENED: Final = frozenset(
+    {"gateway.denied", "gateway.ended", "gateway.reason_required", "gateway.unreachable"}
+)
 """The errors after which a result names a merged account instead of including its records."""
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 _encoder: Final = msgspec.json.Encoder(decimal_format="number")
@@ -28,7 +30,9 @@ async def with_merged(
     opened_charts = [chart]
     for account in await gate.joined_accounts(requester, chart.patient):
         try:
-            opened_charts.append(await charts.open(replace(requester, automated=True), account))
+            opened_charts.append(
+                await charts.open(replace(requester, automated=True, permitted_only=True), account)
+            )
         except Refused as refusal:
             if refusal.code not in NOT_OPENED:
                 raise

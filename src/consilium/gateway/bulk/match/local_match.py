@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from itertools import repeat
 from typing import Any
 
+from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.wards.members import KnownPatients, Person
-from consilium.ingest.validation.demographics import differences, read_traits, something_agrees
 from consilium.ingest.validation.patient_identifiers import RecordNumber, says_who
 
 Hidden = Callable[[Collection[bytes]], Awaitable[set[bytes]]]
 """A function that returns the accounts, among those given, that are hidden from the requester."""
+Survivors = Callable[[Collection[bytes]], Awaitable[Mapping[bytes, bytes]]]
+"""A function that maps each account to the one that survives its merges."""
 
 
 async def find_local(
@@ -24,20 +27,25 @@ async def find_local(
     known_patients: KnownPatients,
     systems: Sequence[str],
     find_hidden: Hidden,
+    find_survivors: Survivors | None = None,
 ) -> bytes | None:
     """Return the account of a valid Patient, or None without exactly one certain match.
 
     `systems` are the institution's medical record number systems. A hidden account has no effect on the result.
+    Merged accounts count as one patient, and the result is the surviving account.
     """
     identifiers = await asyncio.to_thread(says_who, patient_resource, systems=systems)
     for numbers in (identifiers.numbers, identifiers.former):
         people_by_account = await asyncio.to_thread(_people_with_numbers, known_patients, numbers)
         if visible_accounts := people_by_account.keys() - await find_hidden(people_by_account.keys()):
-            account = visible_accounts.pop()
-            is_certain = not visible_accounts and await asyncio.to_thread(
-                _is_certain_match, people_by_account[account], patient_resource
+            survivors = (
+                set((await find_survivors(visible_accounts)).values()) if find_survivors else visible_accounts
             )
-            return account if is_certain else None
+            people = [people_by_account[account] for account in visible_accounts]
+            is_certain = len(survivors) == 1 and await asyncio.to_thread(
+                any, map(_is_certain_match, people, repeat(patient_resource))
+            )
+            return survivors.pop() if is_certain else None
     return None
 
 
@@ -55,7 +63,5 @@ def _people_with_numbers(
 def _is_certain_match(person: Person, patient_resource: Mapping[str, Any]) -> bool:
     if person.traits is None:
         return False
-    submitted_traits = read_traits(patient_resource, person.traits.salt)
-    return not differences(person.traits, submitted_traits) and something_agrees(
-        person.traits, submitted_traits
-    )
+    check = check_identity(person.traits, patient_resource)
+    return check.has_evidence and not check.differing

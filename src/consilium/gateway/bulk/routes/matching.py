@@ -74,7 +74,11 @@ def routes(
         patient = with_systems(patient, dependencies.systems)
         find_hidden = partial(request.app[GATE].hidden_patients, requester)
         local_account = await find_local(
-            patient, dependencies.known_patients, dependencies.systems, find_hidden
+            patient,
+            dependencies.known_patients,
+            dependencies.systems,
+            find_hidden,
+            partial(request.app[GATE].survivors, requester),
         )
         match_result = (
             NetworkMatchResult(local_account)
