@@ -18,6 +18,9 @@ export const pages: Listed[] = [
   { ...operating, name: "monitor", element: "cs-monitor", load: () => import("./monitor.ts") },
   { ...operating, name: "queue", element: "cs-queue", load: () => import("../review/page.ts"), isFor: async (_, shift) => Boolean(shift && (await isReviewer(shift.fhir))) },
   { ...operating, name: "staff", element: "cs-staff", load: () => import("./staff.ts"), isFor: permitted("console.staff") },
+  // Any role that may merge can follow a link to `merge`. Only reception and reviewers also get the menu entry.
+  { name: "merge", element: "cs-merge", load: () => import("../merges/page.ts"), isHidden: true },
+  { application: "console", name: "merges", element: "cs-merge", load: () => import("../merges/page.ts"), isFor: permitted("recovery.enrol", "console.review") },
   { ...auditing, name: "flags", element: "cs-flags", load: () => import("../audit/flags.ts") },
   { ...auditing, name: "disclosures", element: "cs-disclosures", load: () => import("../audit/disclosures.ts") },
   { ...auditing, name: "emergencies", element: "cs-emergencies", load: () => import("../audit/emergencies.ts") },

@@ -124,7 +124,12 @@ async function addStaffReads(draft: Draft): Promise<object[]> {
 async function addApplications(draft: Draft): Promise<object[]> {
   const items = await applicationData(draft);
   await draft.bag.add("data/applications.json", `[\n${items.join(",\n")}\n]\n`);
-  return items.map((text) => JSON.parse(text));
+  const values = items.map((text) => JSON.parse(text));
+  for (const account of new Set(values.filter((one) => one.application === "merges").map((one) => String(one.value?.account)))) {
+    const isNamed = draft.omissions.some(({ part, subject }) => part === "account" && subject === account);
+    if (!isNamed && /^[0-9a-f]{32}$/.test(account)) draft.omit("account", account, new Refused(INCOMPLETE, "staff have merged it with this account, and it needs its own export"));
+  }
+  return values;
 }
 
 async function addAccounting(draft: Draft, genesis: unknown): Promise<object[]> {

@@ -113,6 +113,21 @@ export const retainedData = (asker: Asker, patient: string): Promise<RetainedDat
 const isRetainedData = ({ application, rule, until_ms: untilMs, has_data: hasData }: RetainedData): boolean =>
   isLookup({ institution: rule, time_ms: untilMs }) && typeof application === "string" && typeof hasData === "boolean";
 
+/** Another account that an institution's staff have merged with the patient's. */
+export interface MergedAccount { institution: string; account: string; time_ms: number }
+
+/** Returns the patient's merged accounts. `failed` receives each member that did not answer. An earlier release has no merges. */
+export function mergedAccounts(session: Session, failed: (institution: string) => void = () => {}): Promise<MergedAccount[]> {
+  const omit = (_part: Part, institution: string, error: unknown): void => {
+    if ((error as { code?: string }).code !== "rpc.invalid_params") failed(institution);
+  };
+  return collect({ session, omit }, "applications", async (member) => {
+    const merges: MergedAccount[] = (await fetchItems(session, member, "merges")).map((raw) => JSON.parse(itemOf(raw, member.institution)));
+    if (!merges.every((one) => isLookup({ ...one, institution: one.account }))) throw new Refused("codec.malformed", "the list of merges is malformed");
+    return merges;
+  });
+}
+
 /** Returns every member's copy of a consent's encrypted conditions. The caller must check their digest. */
 export const sealedConditions = (session: Session, consent: string): Promise<Uint8Array[]> =>
   collect({ session, omit: ignoreRefusal }, "consent", (member) => fetchItems(session, member, "conditions", { consent }));

@@ -1,4 +1,4 @@
-// Warns a patient, before they sign, that a block or an erasure does not reach their linked accounts. The wallet derives the
+// Warns a patient, before they sign, that a block or an erasure does not reach their linked or merged accounts. The wallet derives the
 // ids of its link records, as in client/linking/accounts.py, so no record is read.
 
 import { html, nothing } from "lit";
@@ -24,12 +24,20 @@ export async function linkedAccounts(session: Session): Promise<string[]> {
   return accounts;
 }
 
+/** Returns the linked accounts, and those that an institution has merged with the wallet's account. */
+async function otherAccounts(session: Session): Promise<{ accounts: string[]; isComplete: boolean }> {
+  const { mergedAccounts } = await import("../export/members.ts");
+  let isComplete = true;
+  const [linked, merged] = await Promise.all([linkedAccounts(session), mergedAccounts(session, () => (isComplete = false))]);
+  return { accounts: [...new Set([...linked, ...merged.map(({ account }) => account)])], isComplete };
+}
+
 /** Renders the warning. A representative's wallet and a recovered wallet cannot find every link, so they get a general one. */
 export async function linkedAccountsWarning(session: Session, patient: string, action: "block" | "erase"): Promise<unknown> {
-  const accounts = patient === session.identity ? await linkedAccounts(session).catch(() => null) : null;
-  if (accounts?.length) {
+  const { accounts = [], isComplete = false } = (patient === session.identity && (await otherAccounts(session).catch(() => null))) || {};
+  if (accounts.length) {
     return html`<p class="linked-accounts"><b>${t(`linked.${action}`)}</b>${accounts.map((account) => html` <span class="code">${account}</span>`)}</p>`;
   }
-  const findsAllLinks = accounts !== null && identityOf(session.wallet.signingKey) === patient;
+  const findsAllLinks = isComplete && identityOf(session.wallet.signingKey) === patient;
   return findsAllLinks ? nothing : html`<p class="soft">${t("linked.unknown")}</p>`;
 }

@@ -24,6 +24,7 @@ export const pages: Listed[] = [
   { name: "notices", group: "sharing", element: "cs-notices", load: () => import("./notices-page.ts"), isSecondary: true },
   { name: "apps", group: "sharing", element: "cs-apps", load: () => import("../apps/page.ts"), isOwn: true, isSecondary: true },
   { name: "filing", group: "sharing", element: "cs-filing", load: () => import("../filing/page.ts"), isOwn: true, isSecondary: true },
+  { name: "merged", group: "sharing", element: "cs-merged", load: () => import("../merges/patient-page.ts"), isOwn: true, isSecondary: true },
   { name: "wallet", group: "settings", element: "cs-wallet", load: () => import("../pages/wallet.js"), isOwn: true },
   { name: "device", group: "settings", element: "cs-add-device", load: () => import("../account/device-page.ts"), isOwn: true },
   { name: "recovery", group: "settings", element: "cs-recovery", load: () => import("../account/recovery-page.ts") },

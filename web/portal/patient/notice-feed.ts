@@ -42,7 +42,7 @@ export async function watchNotices(session: Session, patient: string, signal: Ab
 }
 
 /** Reads, or first stores, how far this device has shown a patient's notices or records. Without storage, everything is new. */
-export function seenMark(kind: "seen" | "seen-records", patient: string, mark?: string): string {
+export function seenMark(kind: "seen" | "seen-records" | "seen-merges", patient: string, mark?: string): string {
   try {
     if (mark) localStorage.setItem(`consilium.${kind}.${patient}`, mark);
     return localStorage.getItem(`consilium.${kind}.${patient}`) ?? "";

@@ -61,8 +61,28 @@ async function keyTasks({ session, patient }: TaskContext): Promise<Task[]> {
   return isNeeded ? [{ page: "erase", title: () => t("erase.key"), detail: () => t("erase.key.why"), tone: "neutral", count: 1 }] : [];
 }
 
+/** Tells the patient of a merge until she has opened its page. */
+async function mergeTasks({ session, patient }: TaskContext): Promise<Task[]> {
+  if (patient !== session.identity) return [];
+  const merges = await (await import("../export/members.ts")).mergedAccounts(session);
+  const newestMs = Math.max(0, ...merges.map((merge) => merge.time_ms));
+  if (newestMs <= Number(seenMark("seen-merges", patient))) return [];
+  return [{ page: "merged", title: () => t("home.merged"), tone: "neutral", complete: () => seenMark("seen-merges", patient, String(newestMs)) }];
+}
+
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const missingKeys = await keyTasks(context);
-  const listOf = (notices: Notice[]): TaskList => ({ tasks: [...missingKeys, ...noticeTasks(context, notices), ...recordTasks(context, notices)] });
-  return listOf(await watchNotices(context.session, context.patient, context.signal, (notices) => context.update(listOf(notices))));
+  let notices: Notice[] = [];
+  let merges: Task[] = [];
+  const list = (): TaskList => ({ tasks: [...missingKeys, ...noticeTasks(context, notices), ...merges, ...recordTasks(context, notices)] });
+  notices = await watchNotices(context.session, context.patient, context.signal, (newNotices) => {
+    notices = newNotices;
+    context.update(list());
+  });
+  // A member that is slow to answer must not delay an urgent notice. The page of the merges explains a failure.
+  void mergeTasks(context).catch(() => []).then((tasks) => {
+    merges = tasks;
+    return tasks.length && context.update(list());
+  });
+  return list();
 }

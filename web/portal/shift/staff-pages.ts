@@ -7,7 +7,7 @@ import type { Shift } from "./shift.js";
 /** A clinician's menu begins with these entries, in this order. */
 const DAILY_ENTRIES = ["patients", "appointments", "messages", "prescribe"];
 /** Every menu ends with these entries, in this order. */
-const RARE_ENTRIES = ["handover", "hours", "deaths"];
+const RARE_ENTRIES = ["handover", "hours", "merges", "deaths"];
 
 const isClinical = (page: Listed): boolean => !page.application || page.section === "clinical";
 

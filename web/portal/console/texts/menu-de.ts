@@ -1,4 +1,8 @@
 export default {
+  "merge.nav": "Personen zusammenführen",
+  "merge.title": "Personen zusammenführen",
+  "merges.nav": "Personen zusammenführen",
+  "merges.title": "Personen zusammenführen",
   "menu.console": "Konsole",
   "votes.nav": "Abstimmungen",
   "votes.title": "Abstimmungen",

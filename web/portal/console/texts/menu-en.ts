@@ -1,4 +1,8 @@
 export default {
+  "merge.nav": "Merge patients",
+  "merge.title": "Merge patients",
+  "merges.nav": "Merge patients",
+  "merges.title": "Merge patients",
   "menu.console": "Console",
   "votes.nav": "Votes",
   "votes.title": "Votes",

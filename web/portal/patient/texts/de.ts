@@ -15,6 +15,10 @@ export default {
 
   "uploads.summary": "Fügen Sie ein Dokument, ein Foto, eine Notiz oder einen eigenen Messwert hinzu.",
   "corrections.summary": "Bitten Sie ein Krankenhaus, einen Eintrag zu berichtigen, und lesen Sie die Antwort.",
+  "merged.nav": "Weitere Konten",
+  "merged.title": "Meine weiteren Konten",
+  "merged.summary": "Sehen Sie nach, ob ein Krankenhaus ein zweites Konto von Ihnen gefunden hat.",
+  "home.merged": "Ein Krankenhaus hat ein weiteres Konto von Ihnen gefunden",
   "filing.summary": "Wählen Sie, ob ein Krankenhaus Ihre Rezepte und Besuche in Ihre Akte einträgt.",
   "wallet.summary": "Verwalten Sie Ihre Passphrase, Ihren Passkey und Ihre Wiederherstellungswörter.",
   "device.summary": "Nutzen Sie Ihr Konto auf einem weiteren Gerät, oder entfernen Sie ein verlorenes.",

@@ -15,6 +15,10 @@ export default {
 
   "uploads.summary": "Add a document, a photo, a note or a measurement of your own.",
   "corrections.summary": "Ask a hospital to correct a record, and read its answer.",
+  "merged.nav": "Other accounts",
+  "merged.title": "My other accounts",
+  "merged.summary": "See whether a hospital has found a second account of yours.",
+  "home.merged": "A hospital has found another account of yours",
   "filing.summary": "Choose whether a hospital adds your prescriptions and visits to your records.",
   "wallet.summary": "Manage your passphrase, your passkey and your recovery words.",
   "device.summary": "Use your account on another phone or computer, or remove a lost one.",
