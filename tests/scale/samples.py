@@ -99,6 +99,7 @@ GETS: Final = {
         /apps/audit/accesses?patient={patient}
         /apps/directory/fhir/Organization /apps/directory/fhir/Organization/{organization}
         /apps/directory/bulk/Organization.ndjson
+        /staff/merges/{patient}/{other}
         /cds-services/care-plans/Patient/{patient} /staff/charts/{patient} /staff/unfinished/{patient}
         /fhir/Patient/{patient}/$everything /fhir/Patient/{patient}/$summary /fhir/Patient/{patient}/Condition
         /fhir/Patient/$ihe-pix?sourceIdentifier={system}|{number} /fhir/Patient?identifier={system}|{number}
@@ -263,6 +264,7 @@ class Samples:
         codes = [entry.code for entry in demo.state.roles["pharmacist"].codes]
         self._ids = {
             "patient": patient.account.hex(),
+            "other": demo.patients[1].account.hex(),
             "system": patient.identifier["system"],
             "number": patient.identifier["value"],
             "doctor": demo.staff("doctor").wallet.identity.hex(),

@@ -132,6 +132,7 @@ ATTEMPTS |= {
     "Share general records with a hospital": sharing("general"),
     "Share the HIV category with a hospital": sharing("hiv"),
     "Attest a death": page_at("/staff/deaths/{patient}/attestation", {}),
+    "List the merged patients": page_at("/staff/merges"),
     "Open the review queue": page_at("/staff/review"),
     "List one's colleagues": page_at("/staff/people"),
     "Get a suggestion for a note's category": page_at("/staff/note-categories", {"text": "Sore throat"}),
