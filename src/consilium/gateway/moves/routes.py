@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -23,6 +24,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.records.records import RECORDS
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.merged import with_merged
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.ihe.wiring import ExchangeProfiles
@@ -30,6 +32,7 @@ from consilium.gateway.moves.moved_content import ContentRewriter, names_patient
 from consilium.gateway.moves.related_records import RelatedRecords, reference_to
 from consilium.gateway.rest.addresses import base_of
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.rest.values import private_json_response, read_value
@@ -37,6 +40,7 @@ from consilium.gateway.staff.routes import ROOT, person
 from consilium.gateway.writes.errors import CONFLICT, INVALID
 from consilium.gateway.writes.misfiled import STAFF_CLIENT, destination_of
 from consilium.gateway.writes.pending_writes import PendingWrites
+from consilium.gateway.writes.references import links_in
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.ingest.classification.institution_table import network_table_of
 from consilium.ingest.matching.earlier_records import EarlierClasses
@@ -83,29 +87,35 @@ class RecordMoves:
         """Return the routes."""
 
         async def list_related(request: web.Request) -> web.Response:
-            _, chart, related = await self._open(request, token_resolver)
+            requester = await person(request, token_resolver)
+            chart, related = await self._open(request, requester, request.match_info["record"])
             (record,) = _find(chart, related, [request.match_info["record"]])
             group = await asyncio.to_thread(related.group_of, record)
             request_facts.report_read([chart.patient])
             return private_json_response({"related": [entry.record.hex() for entry in group]})
 
         async def move(request: web.Request) -> web.Response:
-            requester, chart, related = await self._open(request, token_resolver)
+            requester = await person(request, token_resolver)
             body = await read_value(request, MoveRequest)
+            chart, related = await self._open(request, requester, body.records[0])
             return private_json_response(await self._move(requester, chart, related, body, base_of(request)))
 
         return [web.get(f"{PATH}/{{record:[0-9a-f]{{32}}}}", list_related), web.post(PATH, move)]
 
     async def _open(
-        self, request: web.Request, token_resolver: TokenResolver
-    ) -> tuple[FhirRequester, OpenChart, RelatedRecords]:
-        requester = await person(request, token_resolver)
+        self, request: web.Request, requester: FhirRequester, record_id: str
+    ) -> tuple[OpenChart, RelatedRecords]:
+        """Open the chart that has a record. The portal shows the records of merged accounts under one patient."""
         patient = bytes.fromhex(request.match_info["patient"])
         request_facts.report(patients=[patient])
         if not await self._directory.findable(requester, [patient]):
             raise Refused("gateway.denied")
         chart = await self._writes.open(requester, patient)
-        return requester, chart, await asyncio.to_thread(RelatedRecords, chart, self._institution.identity)
+        for account_chart in await with_merged(self._writes, request.app[GATE], requester, chart):
+            versions = chain(account_chart, *account_chart.older.values())
+            if any(version.record.hex() == record_id for version in versions):
+                chart = account_chart
+        return chart, await asyncio.to_thread(RelatedRecords, chart, self._institution.identity)
 
     async def _move(
         self,
@@ -200,11 +210,20 @@ def _requests(
         entry
         for entry in labels
         if holds_original(entry.resource)
-        and names_patient({"content": entry.resource["content"]}, wrong_details, right_details)
+        and (
+            not wrong_details
+            or names_patient({"content": entry.resource["content"]}, wrong_details, right_details)
+        )
     ]
     moved = [entry for entry in labels if entry not in withdrawn]
     shared = related.shared_by(moved)
-    rewriter = ContentRewriter(chart.patient, right_patient, set(map(reference_to, [*moved, *shared])))
+    carried = set(map(reference_to, [*moved, *shared]))
+    for link in (link for entry in moved for link in links_in(entry.resource)):
+        if link.is_url and link.text.startswith("Binary/") and link.text not in carried:
+            raise Refused(
+                "gateway.bad_request", f"the attached file {link.text} is too large or cannot be read"
+            )
+    rewriter = ContentRewriter(chart.patient, right_patient, carried)
     requests = [WriteRequest("DELETE", entry.type, entry.id, version=entry.version) for entry in withdrawn]
     for entry in (*moved, *shared):
         resource = rewriter.rewrite(entry.resource, labels.get(entry, ()))

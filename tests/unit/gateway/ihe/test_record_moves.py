@@ -132,7 +132,32 @@ async def test_a_repeated_create_stays_out_and_a_text_with_the_wrong_name_is_ref
     assert [found["valueInteger"] for found in await chart(desk, wrong, "Observation")] == [70]
 
 
-async def test_a_message_moves_as_a_whole_and_its_feed_cannot_bring_it_back(desk):
+async def test_a_document_takes_its_file_along(desk):
+    wrong, right = await two_patients(desk)
+    file = {"resourceType": "Binary", "id": "scan", "contentType": "image/png", "data": "AAEC"}
+    document = {"resourceType": "DocumentReference", "id": "letter", "status": "current"}
+    document |= {
+        "subject": {"reference": "Patient/wrong"},
+        "content": [{"attachment": {"url": "Binary/scan"}}],
+    }
+    await desk.bundle(
+        "transaction", entry("PUT", "Binary/scan", file), entry("PUT", "DocumentReference/letter", document)
+    )
+    await desk.record()
+    desk.log_in("portal")
+    await move(desk, wrong, right, list(map(record_of, await chart(desk, wrong, "DocumentReference"))))
+    await desk.record()
+    old_chart, new_chart = [
+        await desk.writes.open(desk.endpoint.askers.one, bytes.fromhex(account)) for account in (wrong, right)
+    ]
+    assert [record.type for record in old_chart] == ["Patient"]
+    (new_file,), (new_document,) = new_chart.of_types(["Binary"]), new_chart.of_types(["DocumentReference"])
+    assert new_file.resource["data"] == "AAEC"
+    assert new_document.resource["content"][0]["attachment"]["url"] == f"Binary/{new_file.id}"
+
+
+@pytest.mark.parametrize("names_wrong_patient", [True, False])
+async def test_a_message_moves_as_a_whole_and_its_feed_cannot_bring_it_back(desk, names_wrong_patient):
     database = desk.writes.store.database
     handler = MessageHandler(
         desk.road, RecordIds(bytes(32)), ActiveRecordStore(database), desk.writes.clock_ms, lambda claim: None
@@ -159,10 +184,20 @@ async def test_a_message_moves_as_a_whole_and_its_feed_cannot_bring_it_back(desk
     potassium = record_of((await chart(desk, wrong, "Observation"))[0])
     (original,) = map(record_of, await chart(desk, wrong, "DocumentReference"))
     related = (await staff(desk, "GET", f"{wrong}/{potassium}"))["related"]
-    assert await move(desk, wrong, right, [potassium, *related]) == {"withdrawn": [original]}
+    if (
+        not names_wrong_patient
+    ):  # The message was right, but its number and name had been given to another account.
+        await desk.put(
+            person("right", "70116", "Udall", "1990-07-01")
+            | {"identifier": [{"system": "urn:x", "value": "70115"}]},
+            200,
+        )
+        await desk.record()
+    outcome = await move(desk, wrong, right, [potassium, *related])
+    assert outcome == {"withdrawn": [original] if names_wrong_patient else []}
     await desk.record()
     assert len(await chart(desk, right, "Observation")) == 2
-    assert await chart(desk, right, "DocumentReference") == []
+    assert len(await chart(desk, right, "DocumentReference")) == (0 if names_wrong_patient else 1)
 
     for minute, status, value in (("05", "F", "6.1"), ("10", "C", "5.9")):
         await send(minute, status, value)
