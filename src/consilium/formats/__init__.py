@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     )
     from consilium.formats.fhir.dosage import dosage_text
     from consilium.formats.fhir.elements import YEARS, Member, bounded, in_a_line
-    from consilium.formats.fhir.patient_details import is_deceased
+    from consilium.formats.fhir.patient_details import is_deceased, name_of
     from consilium.formats.fhir.primitives import REASON
     from consilium.formats.fhir.strict import read_resource
     from consilium.formats.fhir.strict_json import read_json
@@ -126,6 +126,7 @@ __all__ = [
     "minor_units",
     "money",
     "name_likeness",
+    "name_of",
     "official_number",
     "parse_xml",
     "parts",

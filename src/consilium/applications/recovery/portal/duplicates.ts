@@ -1,4 +1,4 @@
-// The worklist of patients who may be registered twice. `#/duplicates/possible` lists the less certain pairs.
+// The worklist of patients who may be registered twice. `#/duplicate-patients/possible` lists the less certain pairs.
 
 import { html, nothing } from "lit";
 import { actionButton, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
@@ -25,16 +25,16 @@ class DuplicatesPage extends WorkPage {
   override view(): unknown {
     const { pairs, next_before: nextBefore, is_complete: isComplete } = this.#page;
     const otherGrade = this.#grade === "possible" ? "probable" : "possible";
-    return html`<p>${t(`duplicates.${this.#grade}.why`)} <a href="#/duplicates/${otherGrade}">${t(`duplicates.${otherGrade}.show`)}</a></p>
-      ${isComplete ? nothing : html`<p class="inset-text">${t("duplicates.incomplete")}</p>`}
-      ${pairs.length || nextBefore !== null ? nothing : html`<p class="soft">${t("duplicates.none")}</p>`}
+    return html`<p>${t(`duplicate-patients.${this.#grade}.why`)} <a href="#/duplicate-patients/${otherGrade}">${t(`duplicate-patients.${otherGrade}.show`)}</a></p>
+      ${isComplete ? nothing : html`<p class="inset-text">${t("duplicate-patients.incomplete")}</p>`}
+      ${pairs.length || nextBefore !== null ? nothing : html`<p class="soft">${t("duplicate-patients.none")}</p>`}
       ${pairs.map(({ first, second, likeness }) => html`<section class="card">${personSummary(first)}${personSummary(second)}${likenessNotes(likeness)}
-        <div class="buttons"><a class="button" href="#/merge/${first.account}/${second.account}">${t("duplicates.merge")}</a>
-        ${actionButton({ label: t("duplicates.dismiss"), run: async (key) => {
+        <div class="buttons"><a class="button" href="#/merge/${first.account}/${second.account}">${t("duplicate-patients.merge")}</a>
+        ${actionButton({ label: t("duplicate-patients.dismiss"), run: async (key) => {
           await this.api.post("different-people", { first: first.account, second: second.account }, key);
-          await this.refresh(t("duplicates.dismissed"));
+          await this.refresh(t("duplicate-patients.dismissed"));
         } })}</div></section>`)}
-      ${nextBefore === null ? nothing : html`<p><a href="#/duplicates/${this.#grade}/${nextBefore}">${t("duplicates.older")}</a></p>`}`;
+      ${nextBefore === null ? nothing : html`<p><a href="#/duplicate-patients/${this.#grade}/${nextBefore}">${t("duplicate-patients.older")}</a></p>`}`;
   }
 }
-customElements.define("cs-duplicates", DuplicatesPage);
+customElements.define("cs-duplicate-patients", DuplicatesPage);

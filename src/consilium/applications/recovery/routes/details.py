@@ -9,8 +9,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.appkit import RegisteredPatient
-from consilium.formats.fhir.patient_details import is_deceased, name_of
-from consilium.formats.fhir.values import parts, text
+from consilium.formats import is_deceased, name_of, parts, values
 
 Text = Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[^\s\x00-\x1f][^\x00-\x1f]*\Z")]
 OptionalText = Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[^\x00-\x1f]*\Z")]
@@ -61,13 +60,13 @@ def person_of(patient: RegisteredPatient) -> Person:
         numbers=patient.numbers,
         is_deceased=is_deceased(resource),
         given=_joined(name.get("given"), " "),
-        family=text(name.get("family")),
-        born=text(resource.get("birthDate")),
-        phone=text(_current(resource, "telecom", "phone").get("value")),
-        email=text(_current(resource, "telecom", "email").get("value")),
+        family=values.text(name.get("family")),
+        born=values.text(resource.get("birthDate")),
+        phone=values.text(_current(resource, "telecom", "phone").get("value")),
+        email=values.text(_current(resource, "telecom", "email").get("value")),
         street=_joined(address.get("line"), ", "),
-        postal_code=text(address.get("postalCode")),
-        city=text(address.get("city")),
+        postal_code=values.text(address.get("postalCode")),
+        city=values.text(address.get("city")),
     )
 
 
@@ -75,7 +74,7 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
     """Return a Patient with these details. A replaced name stays as a former one, so that a search still finds it."""
     patient = dict(resource)
     name, given, family = _current_name(resource), details.given.strip(), details.family.strip()
-    if (_joined(name.get("given"), " "), text(name.get("family"))) != (given, family):
+    if (_joined(name.get("given"), " "), values.text(name.get("family"))) != (given, family):
         titles = {part: name[part] for part in ("prefix", "suffix") if part in name}
         former_names = [
             {**old_name, "use": "old"} if old_name is name or old_name.get("use") == "official" else old_name
@@ -87,7 +86,7 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
         patient["birthDate"] = details.born.isoformat()
     for system, value in (("phone", details.phone.strip()), ("email", details.email.strip())):
         contact = _current(patient, "telecom", system)
-        if text(contact.get("value")) != value:
+        if values.text(contact.get("value")) != value:
             _replace(
                 patient, "telecom", contact, {**contact, "system": system, "value": value} if value else {}
             )
@@ -95,8 +94,8 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
     street, postal_code, city = details.street.strip(), details.postal_code.strip(), details.city.strip()
     stored_address = (
         _joined(address.get("line"), ", "),
-        text(address.get("postalCode")),
-        text(address.get("city")),
+        values.text(address.get("postalCode")),
+        values.text(address.get("city")),
     )
     if stored_address != (street, postal_code, city):
         typed = {"line": street and [street], "postalCode": postal_code, "city": city}
@@ -130,9 +129,9 @@ def _current(patient: Resource, element: str, system: str | None = None) -> Reso
 
 
 def _replace(patient: dict[str, Any], element: str, old: Resource, new: Resource) -> None:
-    values = [new if value is old else value for value in parts(patient.pop(element, None))]
-    if values := list(filter(None, values if old else [*values, new])):
-        patient[element] = values
+    items = [new if value is old else value for value in parts(patient.pop(element, None))]
+    if items := list(filter(None, items if old else [*items, new])):
+        patient[element] = items
 
 
 def _joined(words: list[str | None] | None, separator: str) -> str:

@@ -18,7 +18,7 @@ from consilium.applications.recovery.routes.details import Details, Text, with_d
 from consilium.applications.recovery.routes.majority import latest_term_end_ms
 from consilium.client import CertifiedState, Session, events_of
 from consilium.contracts.api import compartments_of, has_strict_powers, managed, representation, settings
-from consilium.formats.person_matching import Likeness, likeness
+from consilium.formats import person_matching
 from consilium.ledger.api import Refused
 
 RECORDING_POLL: Final = Retry(first_s=0.1, max_s=0.5, within_s=45)
@@ -172,11 +172,13 @@ async def register(context: Context, request: Request) -> Response:
     return await _describe(context, patient)
 
 
-async def likely_matches(context: Context, details: Details) -> list[tuple[RegisteredPatient, Likeness]]:
+async def likely_matches(
+    context: Context, details: Details
+) -> list[tuple[RegisteredPatient, person_matching.Likeness]]:
     """Return the institution's patients who resemble these details, the most similar first."""
     resource = with_details({}, details)
     patients = await context.registry.likely_matches(resource)
-    matches = [(patient, likeness(resource, patient.resource)) for patient in patients]
+    matches = [(patient, person_matching.likeness(resource, patient.resource)) for patient in patients]
     return [(patient, match) for patient, match in matches if match.grade != "none"]
 
 

@@ -10,14 +10,14 @@ from consilium.appkit import Context, RegisteredPatient, Request, Response, Rout
 from consilium.applications.recovery.errors import DETAILS_CHANGED, NO_PATIENT
 from consilium.applications.recovery.routes.details import Details, Person, person_of, with_details
 from consilium.applications.recovery.routes.patients import Id, likely_matches
-from consilium.formats.person_matching import Likeness, likeness
+from consilium.formats import person_matching
 
 
 class Match(msgspec.Struct, frozen=True):
     """A patient who resembles the details of a registration."""
 
     person: Person
-    likeness: Likeness
+    likeness: person_matching.Likeness
 
 
 class Account(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -45,7 +45,7 @@ class Duplicate(msgspec.Struct, frozen=True):
 
     first: Person
     second: Person
-    likeness: Likeness
+    likeness: person_matching.Likeness
 
 
 class Duplicates(msgspec.Struct, frozen=True):
@@ -94,7 +94,9 @@ async def duplicates(context: Context, request: Request) -> Response:
     """Return a page of the patients who may be registered twice."""
     page = await context.registry.duplicates(request.parameters.grade, request.parameters.before)
     pairs = [
-        Duplicate(person_of(first), person_of(second), likeness(first.resource, second.resource))
+        Duplicate(
+            person_of(first), person_of(second), person_matching.likeness(first.resource, second.resource)
+        )
         for first, second in page.pairs
     ]
     accounts = {patient.account for pair in page.pairs for patient in pair}

@@ -854,7 +854,7 @@ async def test_staff_register_beside_a_match_correct_details_and_move_a_record(h
     assert (match["other_names"], match["phones"]) == (["Ingrid Lovelace"], ["555-0142"])
 
     await LOCAL_POLL.poll(lambda: clerk.get("/apps/recovery/duplicates"), lambda reply: "Berg" in reply.text)
-    await desk.page.evaluate("location.hash = '#/duplicates'")
+    await desk.page.evaluate("location.hash = '#/duplicate-patients'")
     pair = desk.page.locator("section.card").filter(has_text=number)
     assert first_account.hex() in await pair.get_by_role("link").get_attribute("href")
     await story.look(desk, "reception-duplicates")
