@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import secrets
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -15,18 +14,20 @@ from typing import Any, Final
 
 from consilium.client.session import new_id
 from consilium.contracts.records import records, tombstones
+from consilium.formats.person_matching.check import check_people
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.writes import incoming
 from consilium.gateway.writes.errors import CONFLICT, STALE, STATUSES_BY_CODE, several_match
+from consilium.gateway.writes.misfiled import NOT_RETURNED, was_misfiled
 from consilium.gateway.writes.patch import patched, reads_content
 from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.gateway.writes.references import links_in
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.gateway.writes.resolution import ReferenceResolver, served_form
-from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
 from consilium.gateway.writes.steps import Step, authors_meta, has_same_content, located_at, size_of
 from consilium.gateway.writes.store import OWN_ID, Name
 from consilium.gateway.writes.targets import TargetFinder, parse_condition
@@ -34,7 +35,6 @@ from consilium.gateway.writes.validation import require_valid
 from consilium.ingest.matching.fingerprints import Stage, stage_of, time_ms
 from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ingest.readers import reference_names
-from consilium.ingest.validation.demographics import SALT_BYTES, read_traits, something_agrees
 from consilium.ingest.validation.sender_addresses import FIRST_VERSION, sender_base
 from consilium.ledger.errors import Refused
 from consilium.runtime.light_work import compute
@@ -103,6 +103,11 @@ class WritePlanner:
 
     # --- patients -----------------------------------------------------------------------------------------------------
 
+    async def _is_doubtful(self, step: Step, match: CurrentVersion) -> bool:
+        """Return whether a Patient fails the identity check against its match, and against the match's former names."""
+        is_doubtful = check_people(match.entry.resource, step.value).is_doubtful
+        return is_doubtful and not await self._finder.describes(step.value, match.patient)
+
     async def _plan_patient(self, step: Step) -> None:
         requester, request = self._requester, step.request
         await self._find_target(step)
@@ -117,6 +122,9 @@ class WritePlanner:
                 _require_evidence(
                     step, step.before, is_searchable=is_open and requester.scopes.may("s", "Patient")
                 )
+            # A conditional create answers with the match, under which the sender then files its records.
+            if request.method == "POST" and await self._is_doubtful(step, step.before):
+                raise Refused("bundle.person_differs")
         if request.method == "PATCH":
             await self._apply_patch(step)
         if step.hidden_match is not None and request.method == "POST":
@@ -196,11 +204,25 @@ class WritePlanner:
                 raise HttpError("gateway.stale", message, CONFLICT)
             self._refuse_edit_into_scope(step, previous_version)
         if step.is_shared and previous_version is not None:
-            step.patient = previous_version.patient
+            step.patient = request.right_patient or previous_version.patient
         if request.method == "POST" and request.condition is None:
             await self._plan_create(step)
         elif step.same_as is None and (step.before is None or request.method != "POST"):
-            step.record = await self._id_of_change(step)
+            is_skipped = await self._skip_if_misfiled(step, _keys_of_arrival(step))
+            step.record = b"" if is_skipped else await self._id_of_change(step)
+
+    async def _skip_if_misfiled(self, step: Step, keys: Sequence[str]) -> bool:
+        """Drop a write that would return a resource to the chart from which staff have moved it, and say so.
+
+        The write is not refused, because that would hold back the other entries of its transaction.
+        """
+        store = self._pending_writes.store
+        if not keys or step.patient is None or step.request.right_patient is not None:
+            return False
+        if not await store.database.query(was_misfiled, store, step.patient, step.kind, keys):
+            return False
+        step.before, step.own_id, step.status, step.warning = None, "", 200, NOT_RETURNED
+        return True
 
     async def _id_of_change(self, step: Step) -> bytes:
         """Return the record id for a PUT, a PATCH or a conditional create.
@@ -235,7 +257,7 @@ class WritePlanner:
 
         Use the request's patient if there is exactly one, and otherwise the only patient to whose resources it refers.
         """
-        owners = self._owners
+        owners = {step.request.right_patient} if step.request.right_patient else self._owners
         if len(owners) != 1 and not any(link.is_subject for link in step.links):
             await self._references.resolve_others(step)
             targets = [
@@ -282,6 +304,8 @@ class WritePlanner:
                 return
             if existing_version.entry.version == "1":
                 step.before, step.patient = existing_version, existing_version.patient
+                return
+            if existing_version.entry.deleted and await self._skip_if_misfiled(step, [record_id.hex()]):
                 return
         step.record = new_id()
 
@@ -488,6 +512,14 @@ async def _for_each(steps: Sequence[Step], plan: Callable[[Step], Awaitable[None
             await asyncio.sleep(0)
 
 
+def _keys_of_arrival(step: Step) -> list[str]:
+    """Return the id or the identifiers of a resource that an update or a conditional create brings into a chart."""
+    if step.before is not None:
+        is_arrival = step.before.entry.deleted or step.before.patient != step.patient
+        return [step.before.entry.id] if is_arrival else []
+    return [name.text for name in identifier_names(step.kind, step.value)] if step.request.condition else []
+
+
 def _names_a_patient(resource: Mapping[str, Any]) -> bool:
     return any(link.is_subject and link.text.startswith("Patient/") for link in links_in(resource))
 
@@ -522,12 +554,11 @@ def _require_evidence(step: Step, matched_version: CurrentVersion, *, is_searcha
     """
     if step.request.method == "PATCH" and not is_searchable:
         raise Refused("gateway.not_found", "no such Patient exists")
-    if step.request.method == "POST":
-        salt = secrets.token_bytes(SALT_BYTES)
-        if not something_agrees(
-            read_traits(matched_version.entry.resource, salt), read_traits(step.value, salt)
-        ):
-            raise Refused("bundle.person_differs")
+    if (
+        step.request.method == "POST"
+        and not check_people(matched_version.entry.resource, step.value).has_evidence
+    ):
+        raise Refused("bundle.person_differs")
 
 
 def _with_first_version(resource: Mapping[str, Any], version_number: int) -> dict[str, Any]:
