@@ -9,6 +9,7 @@ import pytest
 
 from consilium.appkit import plugins
 from consilium.formats.person_matching.traits import read_traits
+from consilium.ingest.matching.duplicates import dismiss
 from consilium.ingest.matching.journal import (
     Confirmation,
     IntakeJournal,
@@ -104,6 +105,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     recorded = fingerprint(b"a record's own id")
     journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
     journal.place(ACCOUNT, {"https://ehr.example/Observation/7": 1})
+    dismiss(database, ACCOUNT, OTHER)
     add_recorded(database, ACCOUNT, {recorded.record: b'{"name": [{"family": "Northfield"}]}'})
     assert journal.find_person(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
     assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.find_person(ACCOUNT)]
