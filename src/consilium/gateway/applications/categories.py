@@ -43,7 +43,9 @@ async def withheld_categories(
         elif requester.is_patient_app:
             withheld |= await _not_shared(requester, patient)
         elif patient in limited:
-            withheld |= await _denied(context, requester, patient)
+            limit = await gate.merged_limit(requester, patient)
+            is_blocked_by_merge = limit is not None and bool(limit.merged_block)
+            withheld |= UNCLASSIFIED if is_blocked_by_merge else await _denied(context, requester, patient)
         if withheld:
             withheld_by_patient[patient] = withheld
     return withheld_by_patient

@@ -185,7 +185,10 @@ class LedgerLimits:
             compartment_ids = list({record_state.compartment for record_state in recorded_states.values()})
             compartments = await self._institution.states(records.COMPARTMENTS, compartment_ids)
             general_ids = set(
-                compress(compartment_ids, (one is not None and one.general for one in compartments))
+                compress(
+                    compartment_ids,
+                    (compartment is not None and compartment.general for compartment in compartments),
+                )
             )
         denied_ids = set()
         for record_id, record_state in recorded_states.items():

@@ -41,7 +41,11 @@ def with_other_identities(
     ]
     _extend(resource, "link", links, ("other", "type"))
     joined_entry = replace(entry, resource=resource, body=b"")
-    return replace(chart, entries=[joined_entry if one is entry else one for one in chart], index={})
+    return replace(
+        chart,
+        entries=[joined_entry if chart_entry is entry else chart_entry for chart_entry in chart],
+        index={},
+    )
 
 
 def _extend(

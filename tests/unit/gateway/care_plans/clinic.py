@@ -40,7 +40,7 @@ class Clinic:
         self.gate = SimpleNamespace(
             **{
                 name: mock.AsyncMock(return_value=set())
-                for name in ("linked_accounts", "limited_patients", "hidden_patients")
+                for name in ("linked_accounts", "merged_accounts", "limited_patients", "hidden_patients")
             }
         )
         self.services = SimpleNamespace(database=database, session=self.session, gate=self.gate)

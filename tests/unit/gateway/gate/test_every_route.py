@@ -124,6 +124,8 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             "GET /fhir/Task/{id}",
             "GET /smart/shift",
             "GET /staff/handovers",
+            "GET /staff/merges",
+            "GET /staff/merges/{patient}/{other}",
             "GET /staff/patients",
             "GET /staff/people",
             "GET /staff/review/access",
@@ -131,6 +133,8 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             "POST /fhir/Patient/$ihe-pix",
             "POST /fhir/Patient/$match",
             "POST /smart/shift",
+            "POST /staff/merges",
+            "POST /staff/merges/{number}/undo",
             "POST /staff/patients",
             "POST /staff/patients/_search",
         }
