@@ -42,15 +42,15 @@ class ContentRewriter:
         contained = [
             part for part in parts(resource.get("contained")) if part["resourceType"] not in _PERSONAL_TYPES
         ]
-        kept = {*self._carried, "#", *(f"#{part.get('id')}" for part in contained)}
+        references = {*self._carried, "#", *(f"#{part.get('id')}" for part in contained)}
         meta = authors_meta(resource)
         security = [*meta.get("security", ())]
         if security := security + [label for label in labels if label not in security]:
             meta["security"] = security
-        rewritten = self._element({**resource, "contained": contained, "meta": {}}, kept)
+        rewritten = self._element({**resource, "contained": contained, "meta": {}}, references)
         return {**rewritten, "meta": meta} if meta else rewritten
 
-    def _element(self, element: Resource, kept: Collection[str]) -> dict[str, Any]:
+    def _element(self, element: Resource, references: Collection[str]) -> dict[str, Any]:
         definition = types().get(text(element.get("resourceType")))
         required = {name for names in (definition.required if definition else ()) for name in names}
         rewritten: dict[str, Any] = {}
@@ -59,7 +59,7 @@ class ContentRewriter:
                 continue
             is_optional = name not in required if definition else name in _OPTIONAL_LISTS
             children = [
-                self._child(child, name if definition else "", kept)
+                self._child(child, name if definition else "", references)
                 for child in (value if isinstance(value, list) else [value])
             ]
             if is_optional:
@@ -68,18 +68,18 @@ class ContentRewriter:
                 rewritten[name] = children if isinstance(value, list) else children[0]
         return rewritten
 
-    def _child(self, child: Any, resource_element: str, kept: Collection[str]) -> Any:
+    def _child(self, child: Any, resource_element: str, references: Collection[str]) -> Any:
         """Rewrite one value. A reference to something that stays behind becomes `UNKNOWN`."""
         if not isinstance(child, dict):
             return child
         reference = text(child.get("reference"))
-        if reference == self._wrong_patient or (resource_element in ABOUT and reference not in kept):
+        if reference == self._wrong_patient or (resource_element in ABOUT and reference not in references):
             return self._right_patient
-        if reference in kept or reference.partition("/")[0].partition("?")[0] in SHARED_TYPES:
+        if reference in references or reference.partition("/")[0].partition("?")[0] in SHARED_TYPES:
             return child
         if reference or resource_element == "encounter" or child.get("type") in _PERSONAL_TYPES:
             return UNKNOWN
-        return self._element(child, kept)
+        return self._element(child, references)
 
 
 def names_patient(

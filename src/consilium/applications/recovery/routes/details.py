@@ -98,12 +98,12 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
         values.text(address.get("city")),
     )
     if stored_address != (street, postal_code, city):
-        typed = {"line": street and [street], "postalCode": postal_code, "city": city}
-        typed = {part: value for part, value in typed.items() if value}
+        new_address = {"line": street and [street], "postalCode": postal_code, "city": city}
+        new_address = {part: value for part, value in new_address.entries() if value}
         # Reception does not see the other parts, which are known to be right only within the same city.
         kept_parts = ("use", "district", "state", "country") if stored_address[2] == city else ("use",)
-        kept = {part: address[part] for part in kept_parts if part in address}
-        _replace(patient, "address", address, typed and {**kept, **typed})
+        kept_values = {part: address[part] for part in kept_parts if part in address}
+        _replace(patient, "address", address, new_address and {**kept_values, **new_address})
     if patient != resource:
         patient.pop("text", None)  # The narrative would still have the earlier details.
     return patient
@@ -129,9 +129,9 @@ def _current(patient: Resource, element: str, system: str | None = None) -> Reso
 
 
 def _replace(patient: dict[str, Any], element: str, old: Resource, new: Resource) -> None:
-    items = [new if value is old else value for value in parts(patient.pop(element, None))]
-    if items := list(filter(None, items if old else [*items, new])):
-        patient[element] = items
+    entries = [new if value is old else value for value in parts(patient.pop(element, None))]
+    if entries := list(filter(None, entries if old else [*entries, new])):
+        patient[element] = entries
 
 
 def _joined(words: list[str | None] | None, separator: str) -> str:
