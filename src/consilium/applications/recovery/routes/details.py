@@ -99,7 +99,7 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
     )
     if stored_address != (street, postal_code, city):
         new_address = {"line": street and [street], "postalCode": postal_code, "city": city}
-        new_address = {part: value for part, value in new_address.entries() if value}
+        new_address = {part: value for part, value in new_address.items() if value}
         # Reception does not see the other parts, which are known to be right only within the same city.
         kept_parts = ("use", "district", "state", "country") if stored_address[2] == city else ("use",)
         kept_values = {part: address[part] for part in kept_parts if part in address}
