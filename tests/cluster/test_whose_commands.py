@@ -64,26 +64,31 @@ async def test_a_shared_insurance_card_does_not_merge_accounts_and_unclear_match
 
         bring = ("records", "import")
         place = ("--node", desk.node(WARD), "--patients", desk.file("patients"))
-        # One file among several has a number that is another person's: nothing of the run is imported.
+        # One file among several has a number that is another person's: it waits for review, and the rest is imported.
         good = chart(tmp_path / "good.json", "Eastwood", "1980-01-02", numbers[1], pulse=71)
         wrong = chart(tmp_path / "wrong.json", "Westbrook", "1999-12-31", numbers[0], pulse=72)
         wallets = set((tmp_path / "patients").iterdir())
-        refused = (await desk.run(*bring, good, wrong, *place, status=2))["error"]
+        answer = await desk.run(*bring, good, wrong, *place, status=2)
+        refused, known = answer["error"], answer["imported"]
+        assert [imported["file"] for imported in known] == [good]
+        assert "wait in the review queue. The other records were imported." in refused["detail"]
+        review = ("review", "list", "--node", desk.node(WARD))
+        assert [item["kind"] for item in await desk.run(*review)] == ["identity-conflict"]
         assert refused["code"] == "bundle.person_differs"
         for told in ("wrong.json", "Patient.birthDate and Patient.name", "--confirm-person", "--patient new"):
             assert told in refused["detail"]
         for kept in ("good.json", "Westbrook", "1999", "Northfield", "1951", "A-1001"):
             assert kept not in refused["detail"]
-        assert set((tmp_path / "patients").iterdir()) == wallets
+        assert len(set((tmp_path / "patients").iterdir()) - wallets) == 1
 
-        # Both ways out, and the rest afterwards.
+        # Both ways out.
         (stranger,) = await desk.run(*bring, wrong, *place, "--patient", "new")
+        assert await desk.run(*review) == []
         married = chart(tmp_path / "married.json", "Jones", "1951-03-02", numbers[0], pulse=73)
         await desk.refused("bundle.person_unclear", *bring, married, *place, status=2)
         await desk.refused(
             "bundle.another_patient", *bring, married, *place, "--patient", stranger["patient"], status=2
         )
-        known = await desk.run(*bring, good, *place)
         unnumbered = chart(tmp_path / "scan.json", "Eastwood", "1980-01-02", pulse=74)
         (scan,) = await desk.run(*bring, unnumbered, *place, "--patient", known[0]["patient"])
         assert (scan["patient"], scan["notes"]) == (known[0]["patient"], [])

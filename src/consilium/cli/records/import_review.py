@@ -53,6 +53,10 @@ class ImportReview:
         if kind_of(refusal.code) == IDENTITY_CONFLICT:
             self._conflicts.append((part, refusal))
 
+    def add_conflicts(self, conflicts: Sequence[tuple[Part, Refused]]) -> None:
+        """Note parts whose patient is doubtful for the review queue. The caller reports them to the user."""
+        self._conflicts += conflicts
+
     def hold(self) -> None:
         """Add the problems to the review queue, and tell the user the item numbers.
 

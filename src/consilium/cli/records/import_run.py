@@ -62,6 +62,7 @@ WORKER_RESOURCES_MIN: Final = 6_000
 PATIENT_RESOURCES: Final = 50
 """Setting up one patient takes about as long as importing this many resources."""
 _IMPORTED_BEFORE: Final = "records.imported_before"
+_PERSON_DIFFERS: Final = "bundle.person_differs"
 
 
 @contextmanager
@@ -143,10 +144,13 @@ class ImportRun:
         self._parts: Sequence[Part] = ()
         self._failed: dict[int, Refused] = {}
         self._deferred: list[bulk.PatientFiles] = []
+        self._unclear_matches: list[Refused] = []
         self._is_stopped = False
 
     async def import_files(self, parts: Sequence[Part]) -> None:
-        """Check that all files can be matched to patients and fit the quota, then import them in groups.
+        """Match all files to patients and check the quota, then import them in groups.
+
+        A part whose patient is doubtful waits in the review queue, and the run fails after it has imported the rest.
 
         Raises:
             Refused: With the names of the files that failed, and the number of files that were imported.
@@ -165,6 +169,8 @@ class ImportRun:
                     await self._import_all(connection, patients, advance)
                 if self._failed:
                     raise self._failure(len(planned_files))
+                if self._unclear_matches:
+                    raise self._held_error()
             except BaseException:
                 if self._results:
                     result_values = map(imported_file_value, self._results)
@@ -193,9 +199,10 @@ class ImportRun:
         Parts that were already imported are skipped, so an interrupted run can simply be repeated.
 
         Raises:
-            Refused: `records.imported_before` if all of them were already imported.
+            Refused: `records.imported_before` if all of them were already imported, or the error of an unclear match
+                if the user must correct the command, for example because it names the wrong wallet.
         """
-        unclear_matches: list[Refused] = []
+        conflicts: list[tuple[Part, Refused]] = []
         already_imported: list[Refused] = []
         planned_files = []
         with progress(self._report, "matching", "files", len(self._parts)) as advance:
@@ -211,20 +218,36 @@ class ImportRun:
                         raise _with_file_name(file, refusal) from None
                     if self._on_skip is not None:
                         self._on_skip(file, refusal)
+                    elif refusal.code == _IMPORTED_BEFORE:
+                        already_imported.append(_with_file_name(file, refusal))
                     else:
-                        (already_imported if refusal.code == _IMPORTED_BEFORE else unclear_matches).append(
-                            _with_file_name(file, refusal)
-                        )
+                        conflicts.append((file, refusal))
                 finally:
                     file.release()
                 advance(1)
-        if unclear_matches:
-            raise Refused(unclear_matches[0].code, f"{_join_details(unclear_matches)} Nothing was imported.")
-        if already_imported and not planned_files:
+        if conflicts:
+            self._hold_conflicts(conflicts, has_other_parts=bool(planned_files))
+        elif already_imported and not planned_files:
             raise Refused(_IMPORTED_BEFORE, _join_details(already_imported))
         if already_imported:
             self._report.note(f"Imported before, and skipped: {_join_details(already_imported)}")
         return planned_files
+
+    def _hold_conflicts(self, conflicts: Sequence[tuple[Part, Refused]], *, has_other_parts: bool) -> None:
+        """Note the doubtful parts for the review queue, unless the command itself seems to be wrong."""
+        refusals = [_with_file_name(part, refusal) for part, refusal in conflicts]
+        has_doubtful_record = any(refusal.code == _PERSON_DIFFERS for refusal in refusals)
+        if self._review is None or not (has_other_parts or has_doubtful_record):
+            raise Refused(refusals[0].code, f"{_join_details(refusals)} Nothing was imported.")
+        self._review.add_conflicts(conflicts)
+        self._unclear_matches = refusals
+
+    def _held_error(self) -> Refused:
+        outcome = "The other records were imported." if self._results else "Nothing was imported."
+        return Refused(
+            self._unclear_matches[0].code,
+            f"These records wait in the review queue. {outcome} {_join_details(self._unclear_matches)}",
+        )
 
     async def _require_quota(self, session: Session, patients: Sequence[bulk.PatientFiles]) -> None:
         """Refuse an import whose new patients exceed the quota, and warn about one that may exceed it."""
@@ -328,6 +351,8 @@ class ImportRun:
                 await asyncio.to_thread(
                     self._review.findings.imported, file.path, file_result.imported.patient
                 )
+            if self._review is not None and self._operator_choice not in (None, OperatorChoice()):
+                await asyncio.to_thread(self._review.findings.resolve_conflict, file)
             if self._agreed is not None:
                 file_result = await self._register_for_discovery(session, file, file_result, self._agreed)
                 self._results.add(position, replace(file_result, patient_file=file.patient_file))

@@ -16,10 +16,11 @@ from consilium.ingest.readers.content import contents_of
 from consilium.ingest.readers.input_files import InputFiles, Outcome, Part, files_in
 from consilium.ingest.review import findings, items
 from consilium.ingest.review.bundles import encode_changes
-from consilium.ingest.review.items import Detail, Finding
+from consilium.ingest.review.items import Decision, Detail, Finding, State
 from consilium.ingest.review.store import ORIGINAL_BYTES_MAX, ReviewQueue
 from consilium.ingest.validation.bundle import Entry
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 
 SOURCE: Final = "file"
 ACCOUNT: Final = "account"
@@ -93,6 +94,7 @@ class ImportFindings:
         self._paths = paths
         self._context = {SAME_PATIENTS: json.dumps(id_replacements)} if id_replacements else {}
         self._whole_files: dict[Path, int] = {}
+        self._problems: dict[Path, Finding] = {}
 
     def hold(self, outcomes: Sequence[Outcome], conflicts: Sequence[tuple[Part, Refused]]) -> None:
         """Add these files' problems, and the parts whose patient is uncertain, to the review queue.
@@ -120,6 +122,7 @@ class ImportFindings:
             for finding in problems:
                 if (item_number := self._hold(path, finding)) is not None:
                     self._whole_files[path] = item_number
+                    self._problems[path] = replace(finding, original=b"")
             for finding in merges_of(base_finding, outcome):
                 self._hold(path, finding)
         for part, refusal in conflicts:
@@ -132,6 +135,29 @@ class ImportFindings:
             self._queue.link(
                 item_number, account, {ACCOUNT: account.hex()} if self._charts[path] == 1 else {}
             )
+
+    def resolve_conflict(self, part: Part) -> None:
+        """Close the item that an earlier import held for a part, now that the operator has chosen its patient.
+
+        The item stays open with its other problems if this import has found any.
+        """
+        if not self._has_conflicts or self._charts[part.path] > 1:
+            return
+        for path, original in self._originals({part.path}):
+            review_item = self._queue.find(_file_key(path, original))
+            if (
+                review_item
+                and review_item.state is State.OPEN
+                and review_item.kind == items.IDENTITY_CONFLICT
+            ):
+                problem = self._problems.get(path)
+                decision = Decision("retry", "records import", "it was imported again", wall_ms(), "recorded")
+                state = State.RESOLVED if problem is None else State.OPEN
+                self._queue.decide(review_item.number, decision, state=state, finding=problem)
+
+    @cached_property
+    def _has_conflicts(self) -> bool:
+        return items.IDENTITY_CONFLICT in self._queue.totals(SOURCE).kinds
 
     @cached_property
     def _charts(self) -> Counter[Path]:
@@ -187,11 +213,10 @@ class ImportFindings:
         for part in (*self._parts.get(path, ()), *self._parts.get(path.parent, ())):
             if id(part.chart) not in identifiers_by_chart:
                 identifiers_by_chart[id(part.chart)] = _identifiers(part)
-        key = hashlib.sha256(b"file " + (original or bytes(path.resolve()))).digest()
         original_format = items.FILE if original else items.NO_ORIGINAL
         identifiers = list(identifiers_by_chart.values())
         return Finding(
-            key,
+            _file_key(path, original),
             items.NOT_RECORDED,
             SOURCE,
             str(path),
@@ -213,6 +238,10 @@ class ImportFindings:
             original,
             identifiers=[_identifiers(part)],
         )
+
+
+def _file_key(path: Path, original: bytes) -> bytes:
+    return hashlib.sha256(b"file " + (original or bytes(path.resolve()))).digest()
 
 
 def _identifiers(part: Part) -> list[dict[str, Any]]:
