@@ -51,7 +51,7 @@ const rendered = () => new Promise((resolve) => setTimeout(resolve));
 
 async function mount(inputs: Input[], reader: Reader, tab: string, language: string): Promise<void> {
   setLanguage(language);
-  source = reader === "clinician" ? new FixedClinicianSource({ session, institution: "clinic", fhir: { base: "/fhir" } } as unknown as Shift, "patient", "TREAT")
+  source = reader === "clinician" ? new FixedClinicianSource({ session, institution: "clinic", recordNumberSystems: [], fhir: { base: "/fhir" } } as unknown as Shift, "patient", "TREAT")
     : new FixedWalletSource(reader, session, "patient", "TREAT");
   source.scope = { general: "all", sensitive: "all" };
   await add(inputs);

@@ -495,6 +495,19 @@ async def test_a_saved_page_contains_its_attachments(chart):
     assert (await (await saving.value).path()).read_bytes() == content
 
 
+async def test_the_banner_shows_the_readers_number_and_names_other_institutions(chart) -> None:
+    def registration(source, number):
+        identifier = {"type": {"text": "MRN"}, "system": f"https://{source}.example/mrn", "value": number}
+        return Record(PATIENT | {"identifier": [identifier]}, source=source)
+
+    await chart.show([registration("oak", "772041"), registration("clinic", "4100201")])
+    await chart.add([registration("riverside", "990")])
+    await expect(chart.page.locator(".person")).to_contain_text("MRN 4100201 (")
+    await expect(chart.page.locator(".identifiers li")).to_have_text(
+        ["MRN 772041 (Oak Clinic)", "MRN 990 (Riverside)"]
+    )
+
+
 async def test_the_banner_says_if_allergies_may_be_missing(chart) -> None:
     banner = chart.page.locator(".alerts")
     general = {"scope": {"general": "all", "sensitive": "none"}}
