@@ -243,11 +243,12 @@ class ImportDriver:
 
 
 def _only_creates(job: ChartImport) -> bool:
-    """Return whether a job is a queued run without deletions, conditions or a sender's version information."""
+    """Return whether a job is a queued run without deletions, conditions, version information or a report's Patient."""
     if job.run is None or job.run.deletions or job.run.recorded:
         return False
     return not any(
-        entry.version or (entry.condition and entry.condition.needs_journal) for entry in job.bundle.entries
+        entry.version or entry.is_in_report or (entry.condition and entry.condition.needs_journal)
+        for entry in job.bundle.entries
     )
 
 

@@ -26,9 +26,9 @@ from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records as charts
-from consilium.formats.person_matching.check import check_identity
+from consilium.formats.person_matching.check import check_identity, updated_traits
 from consilium.formats.person_matching.names import NAMES_MAX
-from consilium.formats.person_matching.traits import SALT_BYTES, Traits, joined, read_traits
+from consilium.formats.person_matching.traits import SALT_BYTES, Traits
 from consilium.ingest import enrolment
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.links import SourcedResource, named_classes
@@ -145,7 +145,7 @@ async def import_bundle(
         session, patient.identity, node, written, include_duplicates=again
     ) as existing_records:
         if not (confirm_person or again):
-            await _require_same_person(session, parsed_bundle, existing_records)
+            await _require_same_person(session, patient.identity, parsed_bundle, existing_records)
         job = ChartImport(
             patient.identity,
             parsed_bundle,
@@ -173,16 +173,20 @@ async def import_bundle(
 
 
 async def _require_same_person(
-    session: Session, bundle: Bundle, records_in_chart: Sequence[RecordFingerprint]
+    session: Session, account: bytes, bundle: Bundle, records_in_chart: Sequence[RecordFingerprint]
 ) -> None:
     """Raise Refused `bundle.another_patient` if a bundle fails the identity check against the chart's Patients."""
     versions = [record for record in records_in_chart if record.kind == "Patient" and record.record]
+    # Versions are grouped by resource, so a replaced name may follow its replacement. The newest Patient decides.
+    recorded_ms = {line.record: line.anchored_ms for line in await own_lines(session, account)}
+    first_version = versions[0] if versions else None
+    versions.sort(key=lambda version: (recorded_ms.get(version.record, 0), bool(version.earlier)))
     traits, patient = Traits(secrets.token_bytes(SALT_BYTES)), json.loads(bundle.patient.raw)
     is_own_patient = False
-    for position, version in enumerate(versions[-NAMES_MAX:]):
+    for version in versions[-NAMES_MAX:]:
         if (stored := await read_own_record(session, version.record)) is not None and stored.resource:
-            traits = joined(traits, read_traits(stored.resource, traits.salt))
-            if not position and not version.essence and "id" in patient:
+            traits = updated_traits(traits, stored.resource, "update", is_confirmed=True)
+            if version is first_version and not version.essence and "id" in patient:
                 is_own_patient = stored.resource.get("id") == patient["id"]
     is_update = is_own_patient and source_of(bundle, is_own_patient=False) == "registration"
     check = check_identity(traits, patient, source_of(bundle, is_own_patient=is_update))

@@ -49,6 +49,12 @@ CASES = {
     "twin whose name is a nickname": Case(JOHN._replace(given="William"), JOHN._replace(given="Liam"), HELD),
     "twin with another middle name": Case(Person("Maria Elena"), Person("Maria Sofia"), HELD),
     "twin named like the middle name": Case(Person("Ava Grace"), Person("Grace"), HELD),
+    "twin's initial as a middle initial": Case(Person("Ava E"), Person("E"), HELD),
+    "suffix inside the family name": Case(
+        JOHN._replace(given="John A"), JOHN._replace(family="Lund Jr"), SAME
+    ),
+    "triplet": Case(Person("Triplet 1"), Person("Triplet 3"), HELD),
+    "mother's baby": Case(Person("Anna"), Person("Baby Girl Anna"), HELD),
     "twin with another family name": Case(AVA, Person("Eva", "Berg"), HELD),
     "other birth order": Case(AVA._replace(birth_order=1), AVA._replace(birth_order=2), HELD),
     "initial of a known twin": Case(AVA._replace(birth_order=2), Person("A"), HELD),

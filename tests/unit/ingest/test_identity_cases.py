@@ -27,7 +27,7 @@ from tests.unit.ingest.readers.cda import documents
 from tests.unit.ingest.sources import Sources, export, hl7, observation, person, report
 
 REGISTRATIONS = ("FHIR write", "connector", "ADT", "HL7 v2 file", "FHIR file", "C-CDA")
-WAYS_IN = ("MLLP", "HL7 v2 file", "FHIR file", "C-CDA", "SDK", "connector", "FHIR write")
+WAYS_IN = ("MLLP", "HL7 v2 file", "FHIR file", "C-CDA", "SDK", "FHIR write", "connector")
 IDENTITY_ERRORS = ("bundle.person_differs", "bundle.another_patient")
 _values = itertools.count(1)
 
@@ -141,7 +141,7 @@ async def test_every_case_on_every_way_in(sources, registration):
         found = await find_local(patient(incoming, number), sources.journal, (), nobody)
         assert (found is not None) == (outcome == SAME), (name, "$match")
         for way_in in WAYS_IN:
-            if way_in == "connector":  # The last two ways write a Patient, which may change the family name.
+            if way_in == "connector":  # Only the connector's Patient may change the family name.
                 expected = (registered.given, registered.family, registered.born)
                 assert await identities(sources, number) == {expected}, name
             assert await is_accepted(sources, way_in, incoming, number) == (outcome != HELD), (name, way_in)
@@ -218,9 +218,84 @@ def test_a_shared_member_id_does_not_cover_a_twin(billed_name, is_covered, monke
         (JOHN, JOHN._replace(born="1986-07-21"), True),
     ],
 )
-def test_an_admission_corrects_a_patient_but_does_not_replace_her(registered, admitted, is_held):
+def test_an_adt_update_corrects_a_patient_but_does_not_replace_her(registered, admitted, is_held):
     stored = traits.read_traits(registered.resource(), bytes(16))
-    assert check_identity(stored, admitted.resource(), "admission").is_doubtful == is_held
+    assert check_identity(stored, admitted.resource(), "correction").is_doubtful == is_held
+
+
+def adt(event, hour, who):
+    return with_pid(hl7(f"ADT^{event}", hour, f"EVN|{event}"), who, "100")
+
+
+@pytest.mark.parametrize("event", ["A01", "A02", "A04"])
+async def test_a_twins_visit_does_not_rename_the_chart(sources, event):
+    await register(sources, "ADT", AVA, "100")
+    await sources.mllp(adt(event, 2, Person("Eva")))
+    with pytest.raises(Refused, match=r"bundle\.person_differs"):
+        await sources.file(adt(event, 3, Person("Eva")))
+    assert (len(held_items(sources)), await identities(sources, "100")) == (1, {("Ava", "Lund", AVA.born)})
+    assert not await is_accepted(sources, "MLLP", Person("Eva"), "100")
+    assert await is_accepted(sources, "MLLP", AVA, "100")
+
+
+@pytest.mark.parametrize("correction", ["A08", "A31", "file", "FHIR write"])
+async def test_a_replaced_given_name_is_no_longer_accepted(sources, correction):
+    eva = Person("Eva")
+    await register(sources, "FHIR write" if correction == "FHIR write" else "ADT", AVA, "100")
+    assert await is_accepted(sources, "MLLP", AVA, "100")
+    if correction == "FHIR write":
+        await register(sources, correction, eva, "100")
+    elif correction == "file":
+        await sources.file(adt("A08", 2, eva) + adt("A02", 3, eva))
+    else:
+        await sources.mllp(adt(correction, 2, eva))
+    assert ("Eva", "Lund", AVA.born) in await identities(sources, "100")
+    for way_in in ("MLLP", "FHIR file", "SDK"):
+        assert not await is_accepted(sources, way_in, AVA, "100"), way_in
+        assert await is_accepted(sources, way_in, eva, "100"), way_in
+
+
+@pytest.mark.parametrize("name", [("Alpha", "Trauma"), ("Jane", "Doe"), ("Unknown", "Unknown")])
+async def test_an_unidentified_patient_is_registered_once_without_a_review(sources, name):
+    alias = Person(*name, born="1900-01-01")
+    await register(sources, "ADT", alias, "100")
+    await sources.mllp(adt("A08", 2, AVA))
+    assert (held_items(sources), await identities(sources, "100")) == ([], {("Ava", "Lund", AVA.born)})
+    for who in (alias, AVA):
+        assert await is_accepted(sources, "MLLP", who, "100")
+    await sources.mllp(adt("A08", 3, JOHN))
+    assert len(held_items(sources)) == 1
+
+
+async def test_a_laboratorys_transaction_neither_renames_the_chart_nor_brings_in_the_twin(sources):
+    await register(sources, "ADT", AVA, "100")
+    await sources.rest(patient(Person("Ava", "Berg"), "100", "lab"), observation("o1", 1, subject="lab"))
+    with pytest.raises(Refused, match=r"bundle\.person_differs"):
+        await sources.rest(patient(Person("Eva", "Berg"), "100", "lab"), observation("o2", 2, subject="lab"))
+    assert (await sources.values(), await identities(sources, "100")) == ([1], {("Ava", "Lund", AVA.born)})
+
+
+@pytest.mark.parametrize("way_in", ["FHIR write", "connector"])
+async def test_a_registration_renames_the_chart_although_results_are_queued_beside_it(sources, way_in):
+    await register(sources, "ADT", AVA, "100")
+    married, result = patient(Person("Ava", "Berg"), "100"), observation("o1", 1)
+    if way_in == "connector":
+        await sources.connector(married, result)
+    else:
+        await sources.rest(married)
+        await sources.rest(result | {"subject": {"reference": f"Patient/{sources.account().hex()}"}})
+    assert ("Ava", "Berg", AVA.born) in await identities(sources, "100")
+
+
+@pytest.mark.parametrize("results", [[], [observation("o1", 1, subject="registry")]])
+async def test_a_fhir_file_that_reports_a_death_does_not_rename_the_chart(sources, results):
+    await register(sources, "FHIR write", AVA, "100")
+    await sources.drain()
+    deceased = patient(Person("Ava", "Berg"), "100", "registry") | {"deceasedBoolean": True}
+    (imported,) = await sources.file(export(deceased, *results))
+    assert "cannot change a chart's family name: 1" in repr(imported)
+    assert await identities(sources, "100") == {("Ava", "Lund", AVA.born)}
+    assert any(resource.get("deceasedBoolean") for _, resource in await sources.chart("Patient"))
 
 
 async def test_results_follow_a_birth_date_and_a_name_that_another_route_has_corrected(sources):

@@ -352,7 +352,8 @@ async def test_an_import_by_patient_id_warns_how_readers_will_see_the_records(
     taken = await laboratory.take(file)
     assert (taken.imported.patient, taken.unserved) == (ada.identity, ())
     assert taken.sensitive > 5
-    (sensitive,) = taken.notes  # the institution enrolled the patient: that is a reason
+    sensitive, renaming = taken.notes  # the institution enrolled the patient: that is a reason
+    assert "results cannot change a chart's family name: 1" in renaming  # The two files have other names.
     assert f"sensitive records: {taken.sensitive}" in sensitive
     with pytest.raises(Refused, match=r"records\.imported_before"):
         await laboratory.require_importable(file)

@@ -15,9 +15,11 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from consilium.formats.person_matching.names import (
+    ALIASES,
     BIRTH_ORDER_WORDS,
     NAMES_MAX,
     NEWBORN_WORDS,
+    SUFFIX_WORDS,
     is_generation,
     safe_variants,
     words_of,
@@ -39,11 +41,12 @@ from consilium.formats.person_matching.traits import (
     salted_hash,
 )
 
-Source = Literal["record", "registration", "admission", "update"]
+Source = Literal["record", "registration", "admission", "correction", "update"]
 """What carries the demographics.
 
 A `record` is a result or a document. A `registration` is a Patient from a system that has not sent this patient before.
-An `admission` is an ADT message. An `update` is a system's change to its own Patient, which it addresses by id.
+An `admission` is an ADT message about a visit, and a `correction` is one that updates the patient's details. An
+`update` is a system's change to its own Patient, which it addresses by id.
 """
 _NameMatch = Literal[
     "unknown",
@@ -62,6 +65,8 @@ BIRTH_ORDER: Final = "Patient.multipleBirth"
 DIFFERENCES_MAX: Final = 1
 """The number of elements that may differ under one record number without a person's confirmation."""
 _SAME_NAMES: Final[tuple[_NameMatch, ...]] = ("full", "partial")
+_OTHER_GIVEN_NAMES: Final[tuple[_NameMatch, ...]] = ("middle_name", "given_name", "other")
+_REGISTERING_SOURCES: Final[tuple[Source, ...]] = ("admission", "correction", "update")
 _BEST_FIRST: Final[tuple[_NameMatch, ...]] = (
     *_SAME_NAMES,
     "middle_name",
@@ -127,8 +132,10 @@ def check_identity(stored: Traits, patient: Mapping[str, Any], source: Source = 
     differing = [element for element in differences(stored, incoming) if element != NAME]
     differing += [NAME] if is_name_unclear else []
     differing += [BIRTH_ORDER] if _conflict(stored.birth_order, incoming.birth_order) else []
-    is_registered = source in ("admission", "update")
-    if not differing or len(differing) > DIFFERENCES_MAX:
+    is_registered = source in _REGISTERING_SOURCES
+    if differing and is_registered and _is_unidentified(stored, source):
+        is_accepted = True
+    elif not differing or len(differing) > DIFFERENCES_MAX:
         is_accepted = not differing
     elif source == "update":
         is_accepted = name_match != "other"
@@ -147,8 +154,8 @@ def check_identity(stored: Traits, patient: Mapping[str, Any], source: Source = 
         is_accepted = has_same_birth_date or is_registered
     else:
         has_same_order = bool(stored.birth_order) and stored.birth_order == incoming.birth_order
-        is_plausible = (is_registered and name_match != "other") or (
-            name_match == "nickname" and has_same_birth_date
+        is_plausible = (source == "correction" and name_match != "other") or (
+            name_match == "nickname" and (has_same_birth_date or is_registered)
         )
         is_accepted = is_plausible and (has_same_order or not is_multiple)
     has_same_name = name_match in _SAME_NAMES
@@ -158,7 +165,7 @@ def check_identity(stored: Traits, patient: Mapping[str, Any], source: Source = 
         has_same_name,
         name_match == "full",
         has_same_birth_date,
-        has_other_generation or name_match in ("middle_name", "given_name", "other"),
+        has_other_generation or name_match in _OTHER_GIVEN_NAMES,
     )
 
 
@@ -168,13 +175,19 @@ def updated_traits(
     """Return the demographics to store after a Patient has been accepted.
 
     Only a registration or a person's confirmation adds a difference, so that small changes cannot add up to another
-    person. A confirmed record makes its birth date acceptable, but does not replace the registered one.
+    person. A confirmed record makes its birth date acceptable, but does not replace the registered one. A given
+    name that a registration replaces is no longer accepted, because it may be a twin's.
     """
     incoming = read_traits(patient, stored.salt)
-    if not is_confirmed and source not in ("admission", "update"):
+    if not is_confirmed and source not in _REGISTERING_SOURCES:
         is_named = source == "registration" and _match_names(stored, incoming, patient) == "first_name"
         if not is_named and check_identity(stored, patient, source).differing:
             return stored
+    if source != "record" and _match_names(stored, incoming, patient) in _OTHER_GIVEN_NAMES:
+        placeholders = (
+            name for name in stored.names if _newborn(name, stored.salt) or _is_alias(name, stored.salt)
+        )
+        stored = msgspec.structs.replace(stored, names=tuple(placeholders))
     merged = joined(stored, incoming)
     return joined(merged, msgspec.structs.replace(stored, names=())) if source == "record" else merged
 
@@ -199,6 +212,21 @@ def named_person(*names: str, birth_date: str = "") -> dict[str, Any]:
 
 def _conflict(stored_hash: bytes, incoming_hash: bytes) -> bool:
     return bool(stored_hash and incoming_hash) and stored_hash != incoming_hash
+
+
+def _is_unidentified(stored: Traits, source: Source) -> bool:
+    """Return whether a patient has only an alias, so that the stored birth date is an estimate.
+
+    A patient without any name may have a true birth date, which only an explicit update replaces.
+    """
+    if not stored.names:
+        return source != "admission"
+    return all(_is_alias(name, stored.salt) for name in stored.names)
+
+
+def _is_alias(name: Name, salt: bytes) -> bool:
+    words = _whole_words(name)
+    return any(all(salted_hash(salt, "word", word) in words for word in words_of(alias)) for alias in ALIASES)
 
 
 def _is_swapped(stored: Traits, patient: Mapping[str, Any]) -> bool:
@@ -253,15 +281,37 @@ def _match_name(stored: Name, incoming: Name, salt: bytes) -> _NameMatch:
         return "first_name" if shared_words else "other"
     if not set(stored.joined).isdisjoint(incoming.joined):
         return "full"
+    stored, incoming = _without_suffixes(stored, salt), _without_suffixes(incoming, salt)
+    shared_words = _whole_words(stored) & _whole_words(incoming)
     if not is_same_spelling(stored, incoming):
         return "given_name" if shared_words else "other"
     if len(shared_words) < 2:
-        return "partial"
+        is_middle_initial = _skips_given_name(stored, incoming) or _skips_given_name(incoming, stored)
+        return "middle_name" if is_middle_initial else "partial"
     # Grace Lund may be Ava Grace Lund, or her twin.
     first_words = (stored.words[0], incoming.words[0])
     if all(word.whole in shared_words for word in first_words):
         return "full"
     return "partial" if any(word.single for word in first_words) else "middle_name"
+
+
+def _without_suffixes(name: Name, salt: bytes) -> Name:
+    """Return a name without a final Jr or MD. The generation is compared separately."""
+    suffixes = {salted_hash(salt, "word", word) for word in SUFFIX_WORDS}
+    words = name.words
+    while len(words) > 2 and words[-1].whole in suffixes:
+        words = words[:-1]
+    return Name(words, name.joined)
+
+
+def _skips_given_name(name: Name, short_name: Name) -> bool:
+    """Return whether a short name agrees only with a middle initial, as "E. Lund" does with "Ava E. Lund"."""
+    if len(name.words) < 3 or name.words[0].single:
+        return False
+    shared_words = _whole_words(name) & _whole_words(short_name)
+    own_initials = {word.initial for word in name.words if not word.single and word.whole not in shared_words}
+    short_initials = {word.initial for word in short_name.words if word.whole not in shared_words}
+    return bool(own_initials and short_initials) and own_initials.isdisjoint(short_initials)
 
 
 def _has_given_name(stored: Name, given_name: Name) -> bool:

@@ -23,6 +23,10 @@ BIRTH_ORDER_WORDS: Final[Mapping[str, int]] = {
     for word in words.split()
 }
 """The words that tell newborns of one birth apart, as in "Baby Girl B"."""
+ALIASES: Final = ("trauma", "unidentified", "john doe", "jane doe")
+"""The words of the names under which hospitals admit a patient whom nobody has identified yet."""
+SUFFIX_WORDS: Final = ("jr", "jnr", "snr", "ii", "iii", "iv", "md", "rn", "dds", "esq")
+"""The suffixes that senders append to a family name, or to a name that is only text."""
 NO_NAMES: Final = frozenset(
     {
         *("unknown", "unk", "unbekannt", "inconnu", "inconnue", "desconocido", "desconocida", "sconosciuto"),

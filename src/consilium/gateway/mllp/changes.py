@@ -120,6 +120,11 @@ class MessageConverter:
             return MessageEffects(change, submits_patient=True, traits=message_traits)
         is_abbreviated = check.has_same_name and not check.has_full_name
         needs_check = is_admission or is_new or is_abbreviated or bool(check.differing)
+        # Another source may have replaced the given name since the pipeline last checked it.
+        needs_check = needs_check or any(
+            check_identity(traits, patient).has_other_given_name
+            for traits in self._active_records.registered_traits(patient)
+        )
         return MessageEffects(change, needs_check, merged_traits if is_new else None)
 
     def _patient_reference(self, system: str, number: str, patient: Json) -> str:

@@ -6,17 +6,19 @@ must remember each topic's records.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.formats.person_matching.traits import Traits
 from consilium.gateway.mllp.tables import ACTIVE, DEMOGRAPHICS, RETRACTED, RETRACTING, SCHEMA
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import batch_key
 from consilium.ingest.queue.tables import NAMES
+from consilium.ingest.validation.patient_identifiers import record_number_keys
 
 SOURCE: Final = "hl7v2"
 """All senders share one source name, because a hospital's systems refer to the same patients."""
@@ -56,6 +58,7 @@ class ActiveRecordStore:
             database.prepare(SCHEMA)
         self.database = database
         self._hasher = QueueHasher.of(database)
+        self._journal = IntakeJournal(database, is_prepared=is_prepared)
 
     def references_of(self, topic: bytes) -> set[str]:
         """Return the references of a topic's active records."""
@@ -71,6 +74,17 @@ class ActiveRecordStore:
         with self.database.read() as transaction:
             packed_traits = transaction.execute(_TRAITS, {"of": self.hash_reference(reference)}).scalar()
             return None if packed_traits is None else transaction.unpack(packed_traits, Traits)
+
+    def registered_traits(self, patient: Mapping[str, Any]) -> list[Traits]:
+        """Return the demographics that all sources together have registered under a Patient's first record number."""
+        config = self.database.config
+        systems = () if config is None else config.intake.record_number_systems
+        return [
+            known_person.traits
+            for key in record_number_keys(patient.get("identifier"), systems)[:1]
+            for known_person in self._journal.known_by(key)
+            if known_person.traits is not None
+        ]
 
     def begin(
         self, idempotency_key: bytes, new_records: Iterable[TopicRecord], retracted_references: Iterable[str]

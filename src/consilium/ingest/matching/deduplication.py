@@ -192,7 +192,7 @@ class DeduplicationResult:
             (self.older, "records skipped because a newer version was already imported: {}"),
             (
                 self.renaming,
-                "Patients skipped because results cannot change a chart's family name: {}. No result or "
+                "Patients not applied because results cannot change a chart's family name: {}. No result or "
                 "document changes a name or birth date. If either has changed, import the Patient alone",
             ),
             (
@@ -319,7 +319,11 @@ class RecordDeduplicator:
             for name in arrival.version.replaces
         }
         pairs, reports = self._pair_conversions(arrivals), []
-        is_report_batch = is_report({arrival.new.kind for arrival in arrivals})
+        is_report_batch = (
+            any(entry.is_in_report for entry in entries)
+            if self._seed
+            else is_report({arrival.new.kind for arrival in arrivals})
+        )
         for position, arrival in enumerate(arrivals):
             if arrival.new.record in recorded_ids:
                 changes.duplicates += 1
@@ -497,13 +501,14 @@ class RecordDeduplicator:
     def _patient_changed_by(self, arrival: _Incoming, *, is_in_report: bool) -> Versions | None:
         """Return the chart's Patient if a result or a document gives the patient another name or birth date.
 
-        The source that registered the patient may update its own Patient. So may a FHIR server or client, whose queued
-        changes have a seed, and share a batch with results only by chance.
+        A file that reports a death counts as a document. The source that registered the patient may update its own
+        Patient.
         """
         new, sent_ms = arrival.new, arrival.version.sent_ms
         if new.kind != "Patient":
             return None
-        is_document = not sent_ms and not new.key and bool(new.source or (is_in_report and not self._seed))
+        is_death_file = not self._seed and is_deceased(arrival.resource)
+        is_document = not sent_ms and not new.key and bool(new.source or is_in_report or is_death_file)
         if not (is_document or sent_ms == BEFORE_ANY_ADT_MS):
             return None
         patients = [
@@ -543,8 +548,8 @@ class RecordDeduplicator:
                 self._changes.older -= 1  # It has a warning of its own.
                 self._changes.renaming += 1
             return
-        # A sender's own FHIR resource is never rewritten, but a conversion has its original beside it.
-        if arrival.new.essence and (stored_raw := self._content(registered[-1])) is not None:
+        if (stored_raw := self._content(registered[-1])) is not None:
+            self._changes.renaming += not arrival.version.sent_ms
             raw = with_identity_of(stored_raw, arrival.payload.raw)
             arrivals[position] = self._combined(arrival, raw, registered[-1])
         self._place(arrivals, position, pairs)

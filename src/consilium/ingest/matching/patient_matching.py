@@ -216,6 +216,9 @@ class PatientMatcher:
             for key in incoming.identifiers.keys
             for stored_patient in self._journal.known_by(key)
         } - {identity}
+        if patient is not None and self._choice.basis == "verified":
+            # The queue may accept a registration during this import, which must not write older demographics back.
+            patient = patient._replace(traits=None)
         if patient is None:
             key = self._choose_key(incoming, is_number_taken=bool(other_accounts))
             patient = KnownPerson(identity, key, (), read_traits({}, secrets.token_bytes(SALT_BYTES)))

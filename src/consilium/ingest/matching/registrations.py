@@ -11,24 +11,21 @@ from consilium.formats.person_matching.check import Source
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS
 
-_RESULT_KINDS: Final = frozenset({"DiagnosticReport", "Observation"})
-_DOCUMENT_KINDS: Final = frozenset({"Composition", "DocumentReference"})
-_CONTEXT_KINDS: Final = frozenset(
-    {
-        *("Binary", "Device", "Encounter", "ImagingStudy", "Location", "Media", "Organization", "Patient"),
-        *("Practitioner", "PractitionerRole", "Provenance", "ServiceRequest", "Specimen"),
-    }
-)
-"""The resource types that accompany results in a laboratory's or a radiologist's report."""
+_REPORT_KINDS: Final = frozenset({"Composition", "DiagnosticReport", "DocumentReference", "Observation"})
 _IDENTITY_ELEMENTS: Final = ("name", "birthDate")
 
 
 def is_report(kinds: Set[str]) -> bool:
-    """Return whether resources of these types are a FHIR document, or only results and documents with their context."""
-    content_kinds = kinds - _CONTEXT_KINDS
-    return "Composition" in kinds or (
-        bool(content_kinds) and content_kinds <= _RESULT_KINDS | _DOCUMENT_KINDS
-    )
+    """Return whether resources of these types include a result or a document."""
+    return not _REPORT_KINDS.isdisjoint(kinds)
+
+
+def is_queued_report(source: str, kinds: Set[str]) -> bool:
+    """Return whether a queued batch has a Patient that only accompanies results or documents.
+
+    A connector, whose source is its server's URL, puts a changed Patient and results into one batch only by chance.
+    """
+    return "Patient" in kinds and is_report(kinds) and not source.startswith(("http://", "https://"))
 
 
 def source_of(bundle: Bundle, *, is_own_patient: bool) -> Source:
@@ -37,12 +34,10 @@ def source_of(bundle: Bundle, *, is_own_patient: bool) -> Source:
     if version is not None and version.sent_ms == BEFORE_ANY_ADT_MS:
         return "record"
     if version is not None and version.key:
-        return "admission"
+        return "correction" if version.is_update else "admission"
     if is_own_patient:
         return "update"
-    kinds = {entry.resource_type for entry in bundle.entries}
-    # A converted document comes with its original, which is a DocumentReference.
-    return "record" if is_report(kinds) or "DocumentReference" in kinds else "registration"
+    return "record" if is_report({entry.resource_type for entry in bundle.entries}) else "registration"
 
 
 def changes_identity(stored_patient: Mapping[str, Any], patient: Mapping[str, Any]) -> bool:

@@ -34,6 +34,7 @@ from consilium.ingest.matching.deduplication import Deletion
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.matching.registrations import is_queued_report
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import Item, Person, Share, encode
 from consilium.ingest.queue.held_parts import KEY_ERASED
@@ -377,7 +378,8 @@ class QueueRecorder:
 
     def _as_import_file(self, part: Share, changes: Sequence[Item], digest: bytes) -> QueuedBundle:
         person = Person(part.patient, part.patient_url)
-        return QueuedBundle(Path(part.source), document(person, _entries(changes), digest).bundle, digest)
+        entries = _entries(changes, is_in_report=_is_fhir_report(part))
+        return QueuedBundle(Path(part.source), document(person, entries, digest).bundle, digest)
 
 
 async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
@@ -391,11 +393,15 @@ async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
 
 
 def split_into_runs(parts: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:
-    """Split batch parts into runs of independent changes, preserving order."""
+    """Split batch parts into runs of independent changes, preserving order.
+
+    A FHIR report shares no run with other parts, so that the importer can tell its Patient from a registration.
+    """
     run: list[Item] = []
     run_names: set[str] = set()
-    last_part, run_bytes = None, 0
+    last_part, run_bytes, run_has_report = None, 0, False
     for part in parts:
+        is_report = _is_fhir_report(part)
         for changes in _split_independent(part.items):
             resource_names = {
                 name for change in changes for name in (*_resource_names(change), *_groups(change))
@@ -403,18 +409,25 @@ def split_into_runs(parts: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]
             added_bytes = sum(len(change.raw or b"") for change in changes)
             if last_part is not None and (
                 part.recorder != last_part.recorder
+                or is_report
+                or run_has_report
                 or not run_names.isdisjoint(resource_names)
                 or len(run) + len(changes) > JOINED_ITEMS_MAX
                 or run_bytes + added_bytes > RUN_BYTES_MAX
             ):
                 yield last_part, run
                 run, run_names, run_bytes = [], set(), 0
-            last_part = part
+            last_part, run_has_report = part, is_report
             run += changes
             run_names |= resource_names
             run_bytes += added_bytes
     if last_part is not None:
         yield last_part, run
+
+
+def _is_fhir_report(part: Share) -> bool:
+    """Return whether a part has a Patient beside results. An HL7 v2 message says so in its versions instead."""
+    return is_queued_report(part.source, {change.kind for change in part.items if change.version is None})
 
 
 def _split_independent(changes: Sequence[Item]) -> Iterator[list[Item]]:
@@ -458,7 +471,7 @@ def _deletion(change: Item) -> Deletion:
     return Deletion(change.kind, change.reference, change.record, change.version, change.is_error)
 
 
-def _entries(changes: Sequence[Item]) -> list[Entry]:
+def _entries(changes: Sequence[Item], *, is_in_report: bool) -> list[Entry]:
     entries: list[Entry] = []
     start = 0
     for change in changes:
@@ -475,6 +488,7 @@ def _entries(changes: Sequence[Item]) -> list[Entry]:
                     change.condition,
                     change.record,
                     change.version,
+                    is_in_report=is_in_report,
                 )
             )
             start = span[1]

@@ -12,6 +12,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from consilium.ingest.matching.registrations import is_queued_report
 from consilium.ingest.queue.api import IngestionBatch
 from consilium.ingest.queue.contents import Item, Person, QueueHasher, Share, decode_person, encode
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
@@ -173,8 +174,14 @@ class BatchSplitter:
         patient_resource = assembly.spool.get(batch_positions[-1])
         reference_hashes = [self._resolver.hash_reference(batch.source, name) for name in person.names]
         version = batch.changes[assembly.changes[batch_positions[-1]]].version
-        if version is None and earlier_match is None and not set(chart.places) <= set(person.places):
-            # A sender's first Patient that accompanies records is checked like the patient of an HL7 v2 result.
+        is_new_beside_records = earlier_match is None and not set(chart.places) <= set(person.places)
+        kinds = {
+            assembly.validated_resources[assembly.changes[position]].kind
+            for position in chart.places
+            if position in assembly.changes
+        }
+        if version is None and (is_new_beside_records or is_queued_report(batch.source, {"Patient", *kinds})):
+            # A Patient that only accompanies records is checked like the patient of an HL7 v2 result.
             version = SourceVersion(sent_ms=BEFORE_ANY_ADT_MS)
         return await self._resolver.match(
             Person(patient_resource.raw, patient_resource.full_url),

@@ -66,7 +66,8 @@ LIMITS: Final = BundleLimits()
 @dataclass(frozen=True, slots=True)
 class Entry:
     """One resource of a bundle: its original bytes (`raw`), their position (`span`), and an optional ledger id
-    (`record`). `classes` are the sensitive categories that it had in another network.
+    (`record`). `classes` are the sensitive categories that it had in another network. `is_in_report` marks a
+    queued resource that its sender submitted together with a Patient and results.
     """
 
     index: int
@@ -79,6 +80,7 @@ class Entry:
     record: bytes | None = None
     version: SourceVersion | None = None
     classes: tuple[int, ...] = ()
+    is_in_report: bool = False
 
     def __reduce__(self) -> tuple[type[Entry], tuple[Any, ...]]:
         # The default methods of a dataclass with slots look up its fields again for every instance.

@@ -442,3 +442,30 @@ async def test_a_conditional_create_does_not_answer_with_the_twin(desk):
         _, outcome = await desk.send("POST", "Patient", twin, 422, condition)
         assert outcome["issue"][0]["details"]["coding"][0]["code"] == "bundle.person_differs"
         await desk.send("POST", "Patient", person("x", "81221", family="Berg"), 200, condition)
+
+
+async def test_only_a_plain_write_of_the_patient_renames_the_chart(desk):
+    async def family_names():
+        await desk.record()
+        return {
+            name["family"]
+            for found in await desk.search(f"Patient?identifier={MRN}|81221")
+            for name in found["name"]
+        }
+
+    desk.log_in("ward")
+    await desk.put(person("w1", "81221", "Udall"))
+    desk.log_in("lab")
+    for beats, family in enumerate(("Berg", "Udall", "Holm"), 60):
+        result = pulse("Patient/p1", beats, id=f"o{beats}")
+        entries = (
+            entry("PUT", "Patient/p1", person("p1", "81221", family)),
+            entry("PUT", f"Observation/o{beats}", result),
+        )
+        await desk.bundle("transaction", *entries)
+        assert await family_names() == {"Udall"}
+        assert (await desk.endpoint.get("Patient/p1"))["id"] == "p1"
+    assert len(await desk.search("Observation?patient=p1")) == 3
+    desk.log_in("ward")
+    await desk.put(person("w1", "81221", "Gale"), 200)
+    assert "Gale" in await family_names()

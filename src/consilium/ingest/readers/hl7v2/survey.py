@@ -12,7 +12,7 @@ import uuid
 from dataclasses import dataclass, field
 from typing import IO, Final
 
-from consilium.formats.person_matching.check import check_identity
+from consilium.formats.person_matching.check import Source, check_identity, updated_traits
 from consilium.formats.person_matching.traits import SALT_BYTES, Traits, joined, read_traits
 from consilium.ingest.readers.converted import Json, document_namespace
 from consilium.ingest.readers.hl7v2 import identity, patients as people
@@ -134,12 +134,18 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
     # A merge message has little more than identifiers.
     is_admission = message.kind == "ADT" and not is_about_merge(message)
     patient = message.patient(numbers)
-    patient_key = _assign_person(survey, number, patient, is_admission=is_admission)
+    new_version = patient_version(message, number)
+    source: Source = "correction" if new_version.is_update else "admission" if is_admission else "record"
+    patient_key = _assign_person(survey, number, patient, source)
     if patient_key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
         raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
     message_traits = read_traits(patient, _SALT)
-    survey.traits[patient_key] = joined(survey.traits.get(patient_key, message_traits), message_traits)
-    new_version = patient_version(message, number)
+    earlier_traits = survey.traits.get(patient_key, message_traits)
+    survey.traits[patient_key] = (
+        updated_traits(earlier_traits, patient, source, is_confirmed=False)
+        if is_admission
+        else joined(earlier_traits, message_traits)
+    )
     old_version, old_patient = (
         survey.versions.get(patient_key, new_version),
         survey.patients.get(patient_key, {}),
@@ -153,7 +159,7 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
         cleared = tuple(dict.fromkeys((*still_cleared, *new_version.cleared)))
         survey.patients[patient_key], survey.versions[patient_key] = (
             patient,
-            new_version._replace(cleared=cleared),
+            new_version._replace(cleared=cleared, is_update=new_version.is_update or old_version.is_update),
         )
     elif DEATH not in old_version.cleared:
         survey.patients[patient_key] = _completed(old_patient, patient, [DEATH])
@@ -169,7 +175,7 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
             )
 
 
-def _assign_person(survey: Survey, number: RecordNumber, patient: Json, *, is_admission: bool) -> Key:
+def _assign_person(survey: Survey, number: RecordNumber, patient: Json, source: Source) -> Key:
     """Return the key of the first person under a record number against whom a message passes the identity check.
 
     The importer then checks each person against the chart, so that a twin's message does not hold back the patient's.
@@ -180,10 +186,8 @@ def _assign_person(survey: Survey, number: RecordNumber, patient: Json, *, is_ad
         key = (number, position)
         if key in survey.traits:
             # An ADT message may correct an earlier one, but must not hide that an earlier result names someone else.
-            is_correction = is_admission and survey.versions[key].sent_ms != BEFORE_ANY_ADT_MS
-            if check_identity(
-                survey.traits[key], patient, "admission" if is_correction else "record"
-            ).is_doubtful:
+            is_registered = survey.versions[key].sent_ms != BEFORE_ANY_ADT_MS
+            if check_identity(survey.traits[key], patient, source if is_registered else "record").is_doubtful:
                 continue
         if position:
             survey.other_people[number, _demographics(patient)] = position

@@ -5,12 +5,16 @@ records.
 from __future__ import annotations
 
 import json
+from typing import Final
 
 from consilium.ingest.readers.hl7v2 import identity, retractions, status_changes, updates
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import is_about_merge
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion, StatusChange
+
+_PERSON_UPDATES: Final = frozenset({"A08", "A31"})
+"""The ADT events that update a patient's details. The others report a visit, which may be a twin's."""
 
 
 def resource_version(message: ParsedMessage, resource_type: str, key: ResourceKey) -> SourceVersion:
@@ -65,7 +69,14 @@ def patient_version(message: ParsedMessage, record_number: tuple[str, str]) -> S
     is_authoritative = message.kind == "ADT" and not is_about_merge(message)
     sent_ms = (message.issued_ms or 0) if is_authoritative else BEFORE_ANY_ADT_MS
     cleared = updates.cleared_elements("Patient", message.all("PID")[:1]) if is_authoritative else ()
-    return SourceVersion(_name("Patient", record_number), "", sent_ms, message.sent_ms or 0, cleared=cleared)
+    return SourceVersion(
+        _name("Patient", record_number),
+        "",
+        sent_ms,
+        message.sent_ms or 0,
+        is_update=is_authoritative and message.event in _PERSON_UPDATES,
+        cleared=cleared,
+    )
 
 
 def _group(message: ParsedMessage, topic: KeyParts) -> str:
