@@ -246,7 +246,8 @@ class ImportRun:
         outcome = "The other records were imported." if self._results else "Nothing was imported."
         return Refused(
             self._unclear_matches[0].code,
-            f"These records wait in the review queue. {outcome} {_join_details(self._unclear_matches)}",
+            f"These records wait in the review queue. {outcome} Run `consilium review list` to decide on them. "
+            f"{_join_details(self._unclear_matches)}",
         )
 
     async def _require_quota(self, session: Session, patients: Sequence[bulk.PatientFiles]) -> None:
