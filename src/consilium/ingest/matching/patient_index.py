@@ -48,9 +48,15 @@ def note_details(transaction: DatabaseTransaction, patient: PatientRef, resource
 
 
 def match_keys(database: Database, patient: Mapping[str, Any]) -> list[bytes]:
-    """Return the hashed blocking keys. A name is also joined to the birth date, in case both are common."""
+    """Return the hashed blocking keys.
+
+    A name is also joined to the birth date and to its parts, so that a common name is found despite a mistyped date.
+    """
     keys = candidate_keys(patient)
     dates, names = ([key for key in keys if key.startswith(kind)] for kind in ("born:", "name:"))
+    if dates:
+        year, month, day = str(patient["birthDate"]).split("-")
+        dates += [f"birthday:{month}-{day}", f"year_and_day:{year}-{day}"]
     keys |= {f"{date} {name}" for date in dates for name in names}
     return [database.lookup("intake.match_key", key.encode("utf-8", "surrogatepass")) for key in keys]
 
