@@ -11,7 +11,7 @@ from consilium.ingest.validation.sender_addresses import base_in
 
 CHANGED_AFTER_MOVE: Final = (
     "The sender changed a record that has been moved from this chart to another patient's. The change was not "
-    "recorded. Ask the sender to send it for the right patient."
+    "recorded. Ask a clinician to correct the record in the chart that has it now."
 )
 
 

@@ -35,7 +35,7 @@ async def desk(tmp_path):
         ids, journal, gate = (
             SenderIds(writes),
             IntakeJournal(writes.store.database),
-            Gate(LedgerLimits(north)),
+            Gate(LedgerLimits(north, writes.store.database)),
         )
         writer = ResourceWriter(ids, TargetFinder(ids, journal, (), gate), is_shared=False)
         exchange = ExchangeProfiles(ids, writer, gate, ())

@@ -40,7 +40,7 @@ export default {
   "correct.withdraw": "Eintrag zurückziehen",
   "correct.withdraw.confirm": "Der ganze Eintrag wurde irrtümlich erfasst",
   "correct.withdrawn": "Der Eintrag ist zurückgezogen.",
-  "move.effect": "Der Eintrag verschwindet in allen Einrichtungen aus dieser Akte und ihren Warnungen. Wer ihn gelesen hat, erfährt von einer Berichtigung. Stammt er aus einem anderen System, berichtigen Sie ihn auch dort.",
+  "move.effect": "Der Eintrag verschwindet in allen Einrichtungen aus dieser Akte und ihren Warnungen. Wer ihn gelesen hat, erfährt von einer Berichtigung. Stammt er aus einem anderen System, berichtigen Sie ihn auch dort. Steht er danach doppelt in der richtigen Akte, ziehen Sie die verschobene Kopie zurück.",
   "move.foreign": "Nur {institution} kann diesen Eintrag verschieben, weil er von dort stammt. Geben Sie dort jetzt Bescheid. Die Person selbst oder ihre gesetzliche Vertretung kann den Eintrag auch im eigenen Portal öffnen und „Berichtigung beantragen“ wählen.",
   "move.patient": "Die richtige Person",
   "move.same": "Der Eintrag steht bereits in der Akte dieser Person. Wählen Sie eine andere Person.",

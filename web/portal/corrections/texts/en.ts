@@ -40,7 +40,7 @@ export default {
   "correct.withdraw": "Withdraw the record",
   "correct.withdraw.confirm": "The whole record was entered in error",
   "correct.withdrawn": "The record is withdrawn.",
-  "move.effect": "The record leaves this chart and its alerts at every institution. Those who have read it are told of a correction. If another system sent it, correct it there too.",
+  "move.effect": "The record leaves this chart and its alerts at every institution. Those who have read it are told of a correction. If another system sent it, correct it there too. If the right chart then has the record twice, withdraw the moved copy.",
   "move.foreign": "Only {institution} can move this record, because they wrote it. Tell them now. The patient or a guardian can also open the record in their own portal and choose “Ask for a correction”.",
   "move.patient": "The right patient",
   "move.same": "The record is already in this patient’s chart. Choose another patient.",
