@@ -22,6 +22,7 @@ from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.table import Table
+from consilium.ingest.matching.corrected_details import report_replaced_corrections
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.moved_records import drop_returning
@@ -200,6 +201,7 @@ class ImportDriver:
             lost_ids=lost_ids,
         )
         drop_returning(changes, index)
+        report_replaced_corrections(changes)
         return changes
 
     async def _withdraw(self, journal: ChartJournal, patient: bytes, deletions: Sequence[Deletion]) -> None:

@@ -20,11 +20,11 @@ from consilium.gateway.ihe.directory import PatientDirectory
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.writes.steps import authors_meta
 from consilium.ingest.matching import duplicates
+from consilium.ingest.matching.corrected_details import CORRECTIONS_BASE
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.api import Change, IngestionBatch, IngestionQueue, QueuedBatchStatus
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.patient_identifiers import record_number_keys
-from consilium.ingest.validation.sender_addresses import sender_base
 from consilium.ledger.errors import Refused
 
 MATCHES_MAX: Final = 10
@@ -71,7 +71,7 @@ class GatewayPatientRegistry:
         )
         raw = encode({name: value for name, value in content.items() if value not in ({}, [])})
         change = Change(
-            f"{sender_base(requester.sender)}/Patient/{patient.account.hex()}",
+            f"{CORRECTIONS_BASE}/Patient/{patient.account.hex()}",
             raw,
             condition=Condition(is_update=True, record=patient.record),
         )

@@ -1,0 +1,27 @@
+"""Tell reviewers when another system replaces a registration that reception has corrected."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Final
+
+from consilium.ingest.matching.deduplication import DeduplicationResult, UnresolvedChange
+from consilium.ingest.validation.sender_addresses import base_in, sender_base
+
+CORRECTIONS_BASE: Final = sender_base(hashlib.sha256(b"corrected details").digest()[:16])
+"""The base URL under which reception's corrections are written."""
+CORRECTION_REPLACED: Final = (
+    "The sender has replaced a registration that reception had corrected. Check the patient's details. If the old "
+    "ones have returned, correct them in the sender's system."
+)
+
+
+def report_replaced_corrections(changes: DeduplicationResult) -> None:
+    """Add a notice to `changes` for each correction that a sender's version of the Patient replaces."""
+    for new in changes.fingerprints:
+        if new.kind != "Patient" or base_in(new.reference) == CORRECTIONS_BASE:
+            continue
+        for previous in changes.history.get(new.record, ())[-1:]:
+            if base_in(previous.reference) == CORRECTIONS_BASE:
+                label = f"Patient {previous.record.hex()}"
+                changes.unresolved.append(UnresolvedChange(previous.record, label, CORRECTION_REPLACED))
