@@ -1,13 +1,14 @@
 """In strict mode and under the default consent, misfiled records leave another institution's view despite a hold."""
 
+import uuid
+
 import pytest
 
 from consilium import sdk
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL
-from tests.cluster.test_decision_support import cards_for, hook, kinds
-from tests.cluster.test_ordinary_care import (
+from tests.cluster.ordinary_care_fixtures import (
     HOSPITAL,
     PRACTICE,
     create,
@@ -23,11 +24,20 @@ from tests.cluster.test_ordinary_care import (
     strict_gateway,
 )
 from tests.unit.formats.decision_support.examples import allergy, order
-from tests.unit.gateway.ihe.test_record_moves import record_of
+from tests.unit.gateway.ihe.record_moves_fixtures import record_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400)]
 
 AMOXICILLIN = order("rxnorm|308191|Amoxicillin 500 MG Oral Capsule", id="a")
+
+
+async def amoxicillin_alerts(doctor, patient):
+    orders = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": AMOXICILLIN}]}
+    context = {"userId": "Practitioner/moss", "patientId": patient, "draftOrders": orders}
+    request = {"hook": "order-sign", "hookInstance": str(uuid.uuid4()), "context": context}
+    reply = await doctor.post("/cds-services/order-sign", request)
+    assert reply.status == 200, reply.text
+    return [card["source"]["topic"]["code"] for card in reply.json["cards"]]
 
 
 def visit(cluster, patient):
@@ -72,7 +82,7 @@ async def test_a_moved_allergy_and_result_leave_the_family_doctors_chart_and_ale
                 await expect(doctor, "AllergyIntolerance", wrong, lambda found: True, [True])
             summary_path = f"/fhir/Patient/{wrong}/$summary"
             assert "penicillin" in (await family_doctor.get(summary_path)).text
-            assert "allergy" in kinds(await cards_for(family_doctor, hook(wrong, AMOXICILLIN)))
+            assert "allergy" in await amoxicillin_alerts(family_doctor, wrong)
             (result,) = await search(family_doctor, "Observation", wrong)
             events = await LOCAL_POLL.poll(
                 lambda: practice_ehr.get(events_path), lambda reply: result["id"] in reply.text
@@ -99,7 +109,7 @@ async def test_a_moved_allergy_and_result_leave_the_family_doctors_chart_and_ale
             assert summary.status == 200
             assert "penicillin" not in summary.text
             assert "2951-2" not in summary.text
-            assert "allergy" not in kinds(await cards_for(family_doctor, hook(wrong, AMOXICILLIN)))
+            assert "allergy" not in await amoxicillin_alerts(family_doctor, wrong)
             assert (
                 await family_doctor.get(f"/fhir/AllergyIntolerance/{misfiled_allergy['id']}")
             ).status == 410

@@ -31,9 +31,9 @@ from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.review.items import PARTLY_CONVERTED
 from consilium.ingest.review.store import items_of
 from consilium.testkit.memory.chain import wallet_of
-from tests.unit.gateway.ihe.test_record_moves import chart, send_message
+from tests.support.databases import institution_config
+from tests.unit.gateway.ihe.record_moves_fixtures import chart, send_message
 from tests.unit.gateway.writes.desk import RECORDED_WITHIN_S, person
-from tests.unit.ingest.queue.test_write_cost import institution_config
 
 pytestmark = pytest.mark.integration
 

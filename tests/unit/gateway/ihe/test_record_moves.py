@@ -1,6 +1,5 @@
 """Staff move misfiled records to the right patient, over HTTP and through the real queue."""
 
-import asyncio
 import json
 from dataclasses import replace
 from unittest import mock
@@ -15,17 +14,12 @@ from consilium.contracts.access.consent import Provision
 from consilium.contracts.records.records import RECORDS
 from consilium.database import staff_merges
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.gateway.charts.assembly import ORIGIN
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
-from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.review.items import PARTLY_CONVERTED
 from consilium.ingest.review.store import items_of
 from consilium.sdk import linking
 from consilium.testkit.memory.chain import wallet_of
-from tests.unit.gateway.writes.desk import RECORDED_WITHIN_S, entry, person, pulse
+from tests.unit.gateway.ihe.record_moves_fixtures import chart, record_of, send_message
+from tests.unit.gateway.writes.desk import entry, person, pulse
 
 pytestmark = pytest.mark.integration
 
@@ -40,16 +34,6 @@ async def staff(desk, method, path, body=None, status=200):
 async def move(desk, wrong, right, records, status=200):
     body = {"records": records, "to": right, "reason": "The tube had the wrong label."}
     return await staff(desk, "POST", wrong, body, status)
-
-
-def record_of(resource):
-    (origin,) = (extension for extension in resource["meta"]["extension"] if extension["url"] == ORIGIN)
-    return next(part["valueString"] for part in origin["extension"] if part["url"] == "record")
-
-
-async def chart(desk, patient, resource_type):
-    bundle = await desk.endpoint.get(f"{resource_type}?patient={patient}")
-    return [found["resource"] for found in bundle.get("entry", ()) if found["search"]["mode"] == "match"]
 
 
 async def two_patients(desk):
@@ -161,18 +145,6 @@ async def test_a_document_takes_its_file_along(desk):
     (new_file,), (new_document,) = new_chart.of_types(["Binary"]), new_chart.of_types(["DocumentReference"])
     assert new_file.resource["data"] == "AAEC"
     assert new_document.resource["content"][0]["attachment"]["url"] == f"Binary/{new_file.id}"
-
-
-async def send_message(desk, *segments):
-    """Send an HL7 v2 message, and wait until it is recorded."""
-    store = ActiveRecordStore(desk.writes.store.database)
-    handler = MessageHandler(desk.road, RecordIds(bytes(32)), store, desk.writes.clock_ms, lambda claim: None)
-    with mock.patch.object(desk.road, "take", wraps=desk.road.take) as take:
-        answer = await handler.answer(Frame("\r".join(segments).encode()))
-    assert b"MSA|AA|" in answer, answer
-    async with background_recording(desk.road), asyncio.timeout(RECORDED_WITHIN_S):
-        assert (await desk.road.settled(take.call_args.args[0].key)).code == ""
-    await desk.record()
 
 
 async def send_report(desk, minute, status="F", value="6.1"):
