@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+import sqlalchemy as sa
 
 from consilium.applications.claims.formats import fhir_patients
 from consilium.applications.prescription.client import dispense_checks
@@ -18,7 +19,9 @@ from consilium.formats.person_matching import traits
 from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.match.local_match import find_local
 from consilium.ingest.importer import import_bundle
+from consilium.ingest.matching import duplicates
 from consilium.ingest.matching.legacy_traits import decode, encode
+from consilium.ingest.matching.tables import PAIRS
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.identity_cases import AVA, CASES, HELD, JOHN, SAME, Person
@@ -313,3 +316,15 @@ async def test_a_result_that_reports_a_death_does_not_rename_the_chart(sources):
     await sources.mllp(result_message(Person("Ava", "Berg"), "100").replace("|F\r", f"|F{'|' * 22}Y\r", 1))
     assert await identities(sources, "100") == {("Ava", "Lund", AVA.born)}
     assert any(resource.get("deceasedBoolean") for _, resource in await sources.chart("Patient"))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("registration", REGISTRATIONS)
+async def test_a_duplicate_from_every_way_in_reaches_the_worklist(sources, registration):
+    who = next(iter(CASES.values())).registered
+    for number in ("200", "201"):
+        await register(sources, registration, who, number)
+    await sources.drain()
+    assert duplicates.check_some(sources.database)
+    with sources.database.read() as transaction:
+        assert transaction.execute(sa.select(PAIRS.c.state)).scalars().all() == ["probable"] * 2
