@@ -26,4 +26,5 @@ def find_account(database: Database, identifiers: Iterable[str]) -> bytes | None
         return None
     journal = IntakeJournal(database)
     accounts = {patient.identity for key in keys for patient in journal.known_by(key)} - {b""}
+    accounts = journal.one_per_patient(accounts)
     return accounts.pop() if len(accounts) == 1 else None

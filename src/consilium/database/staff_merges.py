@@ -11,7 +11,7 @@ accounts form a tree whose root is the surviving account. The functions here blo
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final
 
 import msgspec
@@ -96,6 +96,16 @@ def patient_of(transaction: DatabaseTransaction, account: bytes) -> MergedPatien
     retired_accounts = [merge.retired for merge in merges if merge.retired is not None]
     survivors = [member for member in accounts if member not in retired_accounts]
     return MergedPatient(tuple(dict.fromkeys([*survivors, *retired_accounts])), merges)
+
+
+def one_per_patient(accounts: Collection[bytes], patients: Mapping[bytes, MergedPatient]) -> set[bytes]:
+    """Keep one of these accounts for each patient, and prefer the surviving one. `patients_among` gives `patients`."""
+    return {
+        next(member for member in patients[account].accounts if member in accounts)
+        if account in patients
+        else account
+        for account in accounts
+    }
 
 
 def patients_among(

@@ -10,6 +10,7 @@ from typing import Final, Protocol
 from consilium.appkit.policy.access import UNLIMITED, access_of
 from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.roles import CLINICIAN
+from consilium.database import staff_merges
 from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
@@ -203,6 +204,12 @@ class Gate:
         return {
             account: patients[account].survivor if account in patients else account for account in accounts
         }
+
+    async def one_per_patient(self, accounts: Collection[bytes]) -> set[bytes]:
+        """Count merged accounts as one, so that a sender can name a patient by both record numbers."""
+        if self._ledger is None or len(accounts) <= 1:
+            return set(accounts)
+        return staff_merges.one_per_patient(accounts, await self._ledger.merged_patients(accounts))
 
     async def merged_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
         """Return the accounts that staff have merged with this one."""

@@ -173,8 +173,9 @@ class TargetFinder:
         return CurrentVersion(patient, self._pending_writes.entry_of(version))
 
     async def accounts_of(self, patient: Mapping[str, Any]) -> set[bytes]:
-        """Return the accounts that have one of a valid Patient's medical record numbers."""
-        return {person.identity for person in await self._people_with_numbers_of(patient)} - {b""}
+        """Return the accounts that have one of a valid Patient's medical record numbers. Merged accounts count once."""
+        accounts = {person.identity for person in await self._people_with_numbers_of(patient)} - {b""}
+        return await self._gate.one_per_patient(accounts)
 
     async def describes(self, patient: Mapping[str, Any], account: bytes) -> bool:
         """Return whether a valid Patient has an account's record number, and passes the identity check."""

@@ -19,6 +19,7 @@ from consilium.database import (
     care_relationships,
     filings,
     recorded_deaths,
+    staff_merges,
 )
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
@@ -144,6 +145,7 @@ class IntakeJournal:
                 care_plans.SCHEMA,
                 care_relationships.SCHEMA,
                 recorded_deaths.SCHEMA,
+                staff_merges.SCHEMA,
             ):
                 database.prepare(schema)
         self.database = database
@@ -183,6 +185,13 @@ class IntakeJournal:
                 (transaction.unpack(packed_person, KnownPerson) for packed_person in rows),
                 key=lambda known_person: known_person.identity,
             )
+
+    def one_per_patient(self, accounts: Collection[bytes]) -> set[bytes]:
+        """Count accounts that staff have merged as one, and prefer the surviving account."""
+        if len(accounts) <= 1:
+            return set(accounts)
+        with self.database.read() as transaction:
+            return staff_merges.one_per_patient(accounts, staff_merges.patients_among(transaction, accounts))
 
     def search(self, groups: Sequence[Collection[Term]], limit: int) -> list[bytes]:
         """Return at most `limit` accounts that match at least one search term in each group. Pass the most selective
@@ -239,6 +248,8 @@ class IntakeJournal:
                     record_number.key: record_number
                     for record_number in (*stored_person.numbers, *known_person.numbers)
                 }
+                for key in self._keys_of_merged(transaction, stored_person, numbers):
+                    del numbers[key]
                 known_person = known_person._replace(
                     numbers=tuple(numbers.values()), traits=known_person.traits or stored_person.traits
                 )
@@ -262,6 +273,16 @@ class IntakeJournal:
                     "confirmation": transaction.pack(patient_ref, confirmation),
                 }
                 transaction.insert(CONFIRMATIONS, row)
+
+    def _keys_of_merged(
+        self, transaction: DatabaseTransaction, known_person: KnownPerson, keys: Iterable[PatientKey]
+    ) -> set[PatientKey]:
+        """Return the new keys that belong to a merged account. After an undo, they must lead only to that account."""
+        if not (new_keys := set(keys).difference(known_person.keys)):
+            return new_keys
+        accounts = staff_merges.patient_of(transaction, known_person.identity).accounts
+        people = filter(None, map(self.find_person, accounts))
+        return new_keys.intersection(key for person in people for key in person.keys)
 
     def confirmations(self, identity: bytes) -> list[Confirmation]:
         """Return an account's confirmations, oldest first."""

@@ -293,6 +293,8 @@ class PatientMatcher:
         if not local_matches:
             raise _wallet_missing_error([patient.identity for patient in number_matches])
         if len(local_matches) > 1:
+            local_matches = self._one_per_patient(incoming, local_matches)
+        if len(local_matches) > 1:
             local_matches = [
                 match
                 for match in local_matches
@@ -312,6 +314,16 @@ class PatientMatcher:
             return self._accept(incoming, patient, (), needs_confirmation=False)
         check = incoming.check(patient.traits)
         return self._accept(incoming, patient, check.differing, needs_confirmation=check.is_doubtful)
+
+    def _one_per_patient(self, incoming: _Candidate, matches: Sequence[KnownPerson]) -> list[KnownPerson]:
+        """Reduce accounts that staff have all merged to one that passes the identity check, preferably the survivor."""
+        if len(self._journal.one_per_patient([match.identity for match in matches])) > 1:
+            return list(matches)
+        plausible_matches = [
+            match for match in matches if match.traits is None or not incoming.check(match.traits).is_doubtful
+        ]
+        accounts = self._journal.one_per_patient([match.identity for match in plausible_matches or matches])
+        return [match for match in matches if match.identity in accounts]
 
     def _match_legacy_key(self, incoming: _Candidate) -> MatchedPatient:
         """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import pytest
 
+from consilium.appkit.record_numbers import find_account
 from consilium.client.operations.charts import linking
 from consilium.gateway.review.actions import Reviewer
 from consilium.gateway.review.merge_service import MergeService
@@ -25,6 +26,7 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from tests.unit.gateway.review.review_service_fixtures import INES, NORA, office as office
+from tests.unit.ingest import sources
 from tests.unit.ingest.queue.pipeline_fixtures import (
     ADA,
     BOB,
@@ -228,3 +230,54 @@ async def test_after_an_undo_a_merged_number_no_longer_reaches_the_account(offic
     await MergeService(office.queue, office.session, Reviewer("Ann"), None).undo(1, "They are two people")
     await office.send(result(person=renumbered))
     assert len(list(office.wallets.accounts())) == 2
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("retired_details", [{5: NORA[5]}, {}], ids=["same name", "another name"])
+async def test_a_result_with_both_merged_numbers_is_recorded_and_an_undo_asks_about_it(
+    office, retired_details
+):
+    duplicate = INES | retired_details
+    accounts = await office.admit(NORA), await office.admit(duplicate)
+    await office.send(message("ADT^A40", f"MRG|{INES[3]}", person=NORA))
+    await office.service.confirm(1, "Same card", office.session)
+    before = await office.count(*accounts)
+    both_numbers = NORA | {3: f"{NORA[3]}~{INES[3]}"}
+    assert "|W|" not in await office.send(message("ADT^A08", person=both_numbers, number=2))
+    assert "|W|" not in await office.send(result(person=both_numbers, number=3))
+    after = await office.count(*accounts)
+    assert (after[0] > before[0], after[1]) == (True, before[1])
+    await MergeService(office.queue, office.session, Reviewer("Ann"), None).undo(1, "They are two people")
+    (question,) = [item for item in office.queue.page() if item.kind == items.MERGE_UNDONE]
+    assert f"account {accounts[0].hex()}" in {detail.location for detail in question.description.details}
+    assert "|W|" not in await office.send(result("9.1", person=duplicate, number=4))
+    final = await office.count(*accounts)
+    assert (final[0], final[1] > after[1]) == (after[0], True)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("way_in", ["file", "rest", "connector"])
+async def test_fhir_with_both_merged_numbers_is_recorded_and_teaches_neither_account_the_other_number(
+    office, way_in
+):
+    senders, people = sources.Sources(office.hospital), [sources.person("100"), sources.person("200")]
+    await senders.file(sources.export(people[0]))
+    await senders.file(sources.export(people[1]))
+    kept, retired = map(senders.account, people)
+    merges = MergeService(office.queue, office.session, Reviewer("Ann"), None)
+    await merges.merge(kept, retired, "Same passport")
+    before = await office.count(kept, retired)
+    identifiers = [*people[1]["identifier"], *people[0]["identifier"]]
+    resources = (
+        sources.person("300") | {"identifier": identifiers},
+        sources.observation("o1", 61, subject="p300"),
+    )
+    await (
+        senders.file(sources.export(*resources)) if way_in == "file" else getattr(senders, way_in)(*resources)
+    )
+    await senders.drain()
+    after = await office.count(kept, retired)
+    assert (after[0] > before[0], after[1], office.queue.page()) == (True, before[1], [])
+    await merges.undo(1, "They are cousins")
+    for account, number in ((kept, "100"), (retired, "200")):
+        assert find_account(office.queue.database, [f"urn:oid:1.2.3.4|A-{number}-77"]) == account
