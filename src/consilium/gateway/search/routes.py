@@ -38,6 +38,7 @@ from consilium.gateway.rest.responses import FORM_FORMAT, fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
+from consilium.gateway.search.merged import with_merged_accounts
 from consilium.gateway.search.pages import Page, search
 from consilium.gateway.search.parameters import Parameter, parameters, types
 from consilium.gateway.search.query import (
@@ -200,6 +201,12 @@ class _Searcher:
         charts, warnings = await self._charts_for(
             requester, query, patient, translated_search, senders.writes if senders else None, finder
         )
+        is_about_one_patient = len(charts) == 1
+        if self._has_records and query.type != "Patient":
+            chart_source = senders.writes if senders else self._charts
+            charts, query = await with_merged_accounts(
+                chart_source, request.app[GATE], _searcher_of(requester, query), charts, query
+            )
         is_readable = partial(may_read, requester)
         provenances = Provenances(
             self._institutions,
@@ -220,7 +227,7 @@ class _Searcher:
         )
         page = finder.restricted(page) if finder and requester.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
-        if len(charts) == 1:
+        if is_about_one_patient:
             warnings = [*warnings, *await link_warnings(request.app[GATE], requester, *charts)]
         return await fhir_response(
             request, bundle_of(page, base, search_url, cursor, is_incomplete=is_incomplete, warnings=warnings)
@@ -261,12 +268,7 @@ class _Searcher:
         if not patient_ids and requester.patient is not None:
             patient_ids = [requester.patient]
         if len(patient_ids) == 1:
-            searcher = (
-                replace(requester, searched_types=frozenset({query.type}))
-                if _needs_one_type(query)
-                else requester
-            )
-            return SearchScope([await chart_source.open(searcher, patient_ids[0])])
+            return SearchScope([await chart_source.open(_searcher_of(requester, query), patient_ids[0])])
         charts = (
             await chart_source.open_many(requester, patient_ids or translated_search.patients)
             if patient_ids or translated_search.patients
@@ -303,6 +305,10 @@ def _needs_one_type(query: Query) -> bool:
     """Return whether a search looks only at resources of its own type. Provenances are derived from all types."""
     has_chain = any(isinstance(criterion, Chained | ReverseChain) for criterion in query.criteria)
     return not (has_chain or query.including or query.type == PROVENANCE)
+
+
+def _searcher_of(requester: FhirRequester, query: Query) -> FhirRequester:
+    return replace(requester, searched_types=frozenset({query.type})) if _needs_one_type(query) else requester
 
 
 async def _open_subjects(

@@ -122,10 +122,11 @@ async def clinic(tmp_path):
         writer = ResourceWriter(ids, TargetFinder(ids, journal, (), gate), is_shared=False)
         exchange = ExchangeProfiles(ids, writer, gate, ())
         dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known_patients=journal)
+        audit = mock.AsyncMock()
         parts = (
             exchange.routes(tokens),
             StaffPatientSearch(exchange.directory, IndexBackfill(journal, north), gate, north).routes(tokens),
-            MergeRoutes(tokens, exchange.directory, gate, north, None).routes(),
+            MergeRoutes(tokens, exchange.directory, gate, north, audit).routes(),
             chart_status.routes(tokens, writes.charts),
             matching.routes(dependencies, no_institutions, exchange.directory.describe),
             patient_documents.routes(dependencies),
@@ -143,6 +144,7 @@ async def clinic(tmp_path):
                 clinic = Clinic(
                     replace(desk, endpoint=replace(desk.endpoint, url=str(server.make_url("/fhir")))), gate
                 )
+                clinic.audit = audit
                 for name, number in (("kept", "100"), ("retired", "200")):
                     await clinic.desk.put(person(name, number))
                     setattr(clinic, name, await clinic.desk.chart_id("Patient", name))
@@ -190,8 +192,8 @@ async def test_the_chart_has_both_accounts_records_and_an_undo_asks_about_the_ne
     assert ("Penicillin" in summary, f"Patient/{clinic.retired}" in summary) == (True, False)
     opened = await clinic.staff(f"charts/{clinic.kept}", {"automated": False})
     assert (opened["mark"], opened["linked"]) == ((await clinic.staff(f"charts/{clinic.kept}"))["mark"], [])
-    allergies = await clinic.desk.endpoint.get(f"AllergyIntolerance?patient={clinic.kept}")
-    assert f"linked account {clinic.retired}" in json.dumps(allergies)
+    allergies = json.dumps(await clinic.desk.endpoint.get(f"AllergyIntolerance?patient={clinic.kept}"))
+    assert ("Penicillin" in allergies, "linked account" in allergies) == (True, False)
     for _ in range(2):
         await clinic.staff("merges/1/undo", {"reason": "They are cousins"})
     assert "Penicillin" not in await clinic.chart_text(clinic.kept)
@@ -266,3 +268,54 @@ async def test_only_the_institutions_own_patients_can_be_merged(clinic):
     await clinic.staff("merges", {"survivor": clinic.kept, "retired": clinic.kept, "reason": "Same"}, 409)
     await clinic.staff("merges", {"survivor": clinic.kept, "retired": clinic.retired, "reason": ""}, 400)
     await clinic.staff("merges/7/undo", {"reason": "Wrong"}, 404)
+
+
+async def test_a_search_for_one_kind_of_record_covers_both_accounts(clinic):
+    async def conditions(query):
+        return sorted(condition["code"]["text"] for condition in await clinic.desk.search(query))
+
+    await clinic.write(clinic.kept, "Condition", {"text": "Asthma"})
+    await clinic.write(clinic.retired, "Condition", HIV)
+    await clinic.merge()
+    for account, number in ((clinic.kept, "100"), (clinic.retired, "200")):
+        for query in (
+            f"Condition?patient={account}",
+            f"Condition?subject={account}",
+            f"Condition?subject=Patient/{account}&_include=Condition:subject",
+            f"Condition?patient={clinic.kept},{clinic.retired}",
+            f"Patient/{account}/Condition",
+            f"Condition?patient.identifier={MRN}|{number}",
+        ):
+            bundle = await clinic.desk.endpoint.get(query)
+            assert (bundle["total"], "linked account" in json.dumps(bundle)) == (2, False), query
+    assert await conditions(f"Condition?patient={clinic.kept}&code=86406008") == ["HIV infection"]
+    await clinic.block(clinic.kept, await clinic.log_in_as_lee(), is_sensitive_only=True)
+    assert await conditions(f"Condition?patient={clinic.kept}") == ["Asthma"]
+    clinic.desk.log_in("launched", "patient/*.rs", clinic.kept)
+    launched_result = json.dumps(await clinic.desk.endpoint.get(f"Condition?patient={clinic.kept}"))
+    assert ("HIV" in launched_result, f"linked account {clinic.retired}" in launched_result) == (False, True)
+
+
+async def test_a_patient_with_both_numbers_updates_the_surviving_account(clinic):
+    await clinic.merge()
+    clinic.desk.log_in("source")
+    identifiers = [*person("", "200")["identifier"], *person("", "100")["identifier"]]
+    for resource_id, account in (("other", clinic.kept), ("kept", clinic.kept), ("retired", clinic.retired)):
+        await clinic.desk.put(
+            person(resource_id, "") | {"identifier": identifiers}, 201 if resource_id == "other" else 200
+        )
+        await clinic.desk.record()
+        assert await clinic.desk.chart_id("Patient", resource_id) == account
+    assert not ReviewQueue(clinic.database).page()
+    clinic.desk.log_in("reader")
+    assert await clinic.found_by("100") == await clinic.found_by("200") == [[clinic.kept]] * 4
+
+
+async def test_the_audit_log_names_both_accounts_but_not_the_reason(clinic):
+    await clinic.merge()
+    await clinic.staff("merges/1/undo", {"reason": "They are cousins"})
+    activities = [call.args[0] for call in clinic.audit.record.await_args_list]
+    staff = clinic.desk.endpoint.askers.one.session.identity
+    accounts = (bytes.fromhex(clinic.kept), bytes.fromhex(clinic.retired))
+    assert [(activity.person, activity.patients) for activity in activities] == [(staff, accounts)] * 2
+    assert ("undone" in repr(activities[1]), "cousins" in repr(activities)) == (True, False)
