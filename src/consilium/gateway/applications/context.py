@@ -68,7 +68,7 @@ class Services:
     portal_url: str = ""
     patient_logins: PatientLogins | None = None
     staff: Staff | None = None
-    read_person: Callable[[FhirRequester, bytes, Collection[str]], Awaitable[PersonChart]] | None = None
+    read_person: Callable[[FhirRequester, bytes, Collection[str], bool], Awaitable[PersonChart]] | None = None
     backfill: IndexBackfill | None = None
 
 
@@ -115,15 +115,22 @@ class ApplicationContext:
         return self.services.patient_logins
 
     async def person_chart(self, patient: bytes, *types: str) -> PersonChart:
-        """Read a person's records as the institution."""
-        return await self._read_person(FhirRequester(self.session, is_service=True), patient, types)
+        """Read a person's records as the institution.
+
+        The patient may see a job's result, so the job gets no records of an account that staff have only merged.
+        """
+        return await self._read_person(
+            FhirRequester(self.session, is_service=True), patient, types, with_merged=False
+        )
 
     async def _read_person(
-        self, requester: FhirRequester, patient: bytes, types: Collection[str]
+        self, requester: FhirRequester, patient: bytes, types: Collection[str], *, with_merged: bool = True
     ) -> PersonChart:
         if self.services.read_person is None:
             raise Refused("gateway.unreachable", "the gateway is still starting")
-        return await self.services.read_person(replace(requester, permitted_only=True), patient, types)
+        return await self.services.read_person(
+            replace(requester, permitted_only=True), patient, types, with_merged
+        )
 
     async def search_public(
         self, resources: Sequence[Mapping[str, Any]], kind: str, query: Mapping[str, Sequence[str]], base: str

@@ -78,7 +78,9 @@ class ProgressRoutes:
         session, plans = self._services.session, patient_plans.plans
         follow_up = await self._database.query(care_plans.find, self._database, patient)
         # A plan can be in the chart without a follow-up after a restore or an import.
-        if not follow_up.has_plan and any(self._is_own(patient, patient_plans, plan) for plan in plans):
+        if not follow_up.has_plan and any(
+            patient_plans.is_from(plan, session.identity, patient) for plan in plans
+        ):
             await self._database.run(
                 care_plans.change, self._database, patient, session.clock_ms, has_plan=True
             )
@@ -87,7 +89,8 @@ class ProgressRoutes:
             "screening_reminders": follow_up.has_screening,
             "reminder_limits": [] if institution_scope.has_general_consent else [NO_CONSENT],
         }
-        return private_json_response(self._report(patient, patient_plans, plans) | reminders)
+        accounts = [patient, *await self._services.gate.merged_accounts(requester, patient)]
+        return private_json_response(self._report(accounts, patient_plans, plans) | reminders)
 
     async def _worklist(self, request: web.Request) -> web.Response:
         """List the patients whose plans the requester may read.
@@ -116,7 +119,17 @@ class ProgressRoutes:
         )
 
     async def _own_plans(self, requester: FhirRequester, patient: bytes) -> dict[str, Any] | None:
-        """Return a patient's report, which is empty without a readable plan, or None if the chart did not open."""
+        """Return a patient's report, which is empty without a readable plan, or None if the chart did not open.
+
+        Merged accounts share one row, which the first of them that has a plan supplies.
+        """
+        accounts = [patient, *await self._services.gate.merged_accounts(requester, patient)]
+        for account in accounts:
+            if (
+                account < patient
+                and (await self._database.query(care_plans.find, self._database, account)).has_plan
+            ):
+                return {}
         try:
             if await self._charts.has_died(patient):  # This avoids a logged read.
                 return {}
@@ -125,8 +138,8 @@ class ProgressRoutes:
             return None
         except Refused as refusal:
             return {} if refusal.code == "gateway.denied" else None
-        plans = [plan for plan in patient_plans.plans if self._is_own(patient, patient_plans, plan)]
-        return self._report(patient, patient_plans, plans) if plans else {}
+        plans = [plan for plan in patient_plans.plans if self._is_own(accounts, patient_plans, plan)]
+        return self._report(accounts, patient_plans, plans) if plans else {}
 
     async def _set_reminders(self, request: web.Request) -> web.Response:
         requester = await self._authenticate(request, "c")
@@ -153,10 +166,15 @@ class ProgressRoutes:
         except TimeoutError:
             raise Refused("gateway.unreachable", "the chart is still being opened") from None
 
-    def _is_own(self, patient: bytes, patient_plans: PatientPlans, plan: Plan) -> bool:
-        return patient_plans.is_from(plan, self._services.session.identity, patient)
+    def _is_own(self, accounts: list[bytes], patient_plans: PatientPlans, plan: Plan) -> bool:
+        return any(
+            patient_plans.is_from(plan, self._services.session.identity, account) for account in accounts
+        )
 
-    def _report(self, patient: bytes, patient_plans: PatientPlans, plans: list[Plan]) -> dict[str, Any]:
+    def _report(
+        self, accounts: list[bytes], patient_plans: PatientPlans, plans: list[Plan]
+    ) -> dict[str, Any]:
+        """Describe the plans of the first account's patient. The other accounts are merged with it."""
         chart = patient_plans.chart
         patient_records = chart.chart.of_types("Patient")[:1]
         sources = [
@@ -172,10 +190,10 @@ class ProgressRoutes:
         ]
         chart.declare_records(list(filter(None, sources)))
         return {
-            "patient": f"Patient/{patient.hex()}",
+            "patient": f"Patient/{accounts[0].hex()}",
             "name": next((name_of(record.resource) for record in patient_records), ""),
             "limits": patient_plans.limits,
-            "plans": [_plan_json(plan, is_own=self._is_own(patient, patient_plans, plan)) for plan in plans],
+            "plans": [_plan_json(plan, is_own=self._is_own(accounts, patient_plans, plan)) for plan in plans],
         }
 
 

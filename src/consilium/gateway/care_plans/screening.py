@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consilium.appkit import sensitivity
 from consilium.formats.care_plans.progress import TRACKED, Progress
-from consilium.formats.decision_support import Chart, ChartRecord
+from consilium.formats.decision_support import Chart, ChartRecord, Rule
 from consilium.formats.decision_support.rules import RuleRow
 from consilium.formats.decision_support.schedule_rules import overdue_cards
 from consilium.formats.fhir import values
@@ -38,6 +38,9 @@ def changed_proposals(
     Nothing is proposed from an incomplete chart, because another institution may have done it. A general proposal
     depends only on general records, because its status would otherwise reveal a sensitive one. A row with a
     prerequisite reveals a diagnosis, so its proposal is sensitive, and depends on all records.
+
+    The readers of this account may have no consent for a merged one. Its records can therefore prevent or revoke a
+    proposal, but they never cause or complete one.
     """
     open_proposals = {
         item_id: record
@@ -57,11 +60,12 @@ def changed_proposals(
     for is_sensitive, records in ((False, general_records), (True, list(chart.entries))):
         if not records:  # The categories are unknown if the chart has just left the cache.
             continue
-        due_rows = {
-            _id_of(rows[card.rule]): rows[card.rule]
-            for card in overdue_cards(Chart(records, rules, today), [])
-            if card.summary.startswith("Overdue")
-        }
+        own_records = [record for record in records if chart.entries[record].patient not in chart.merged_only]
+        due_rules = _due_rules(Chart(records, rules, today))
+        if chart.merged_only:
+            own_due_rules = _due_rules(Chart(own_records, rules, today))
+            due_rules = [rule for rule in due_rules if rule in own_due_rules]
+        due_rows = {_id_of(rows[rule]): rows[rule] for rule in due_rules}
         proposals += [
             proposal_of(item_id, row, patient, today) | (sensitive_labels if is_sensitive else {})
             for item_id, row in due_rows.items()
@@ -69,12 +73,16 @@ def changed_proposals(
         ]
         for item_id, record in open_proposals.items():
             if (item_id in sensitive_ids) == is_sensitive and item_id not in due_rows:
-                activities = Progress(records, rules.tables, today, is_complete=True).activities(
+                activities = Progress(own_records, rules.tables, today, is_complete=True).activities(
                     record.resource
                 )
                 is_done = any(activity.current.status == "completed" for activity in activities)
                 proposals.append(_ended(record, item_id, "completed" if is_done else "revoked"))
     return proposals
+
+
+def _due_rules(chart: Chart) -> list[Rule]:
+    return [card.rule for card in overdue_cards(chart, []) if card.summary.startswith("Overdue")]
 
 
 def _id_of(row: RuleRow) -> str:

@@ -61,6 +61,8 @@ class ReadableChart:
     """Whether each account's consents cover its general records, apart from any that the patient has withheld."""
     is_excerpt: bool = False
     """Whether the chart may lack the types that the requester did not name."""
+    merged_only: frozenset[bytes] = frozenset()
+    """The accounts that only a staff merge connects. Nothing that is stored for the patient may derive from them."""
 
     @property
     def general_gaps(self) -> list[str]:
@@ -146,8 +148,11 @@ class ChartSource:
             await find_account(lookup_name.removeprefix(f"{IDENTITY_SYSTEM}|"))
             for lookup_name in lookup_names
             if lookup_name.isprintable()
-        } - {None}
-        account = accounts.pop() if len(accounts) == 1 else None
+        }
+        distinct_accounts = await self._services.gate.one_per_patient(list(filter(None, accounts)))
+        account = distinct_accounts.pop() if len(distinct_accounts) == 1 else None
+        if account is not None and requester.patient is not None and requester.patient in accounts:
+            account = requester.patient
         return account if covers_patient(requester, account) else None
 
     async def open(self, requester: FhirRequester, patient: bytes) -> ReadableChart | list[Card]:
@@ -196,7 +201,11 @@ class ChartSource:
             else _UNNAMED_ACCOUNT
             for account in person.unreached
         ]
-        return await asyncio.to_thread(_combined, charts, gaps)
+        chart = await asyncio.to_thread(_combined, charts, gaps)
+        if not any(account_chart.merged_only for account_chart in charts):
+            return chart
+        own_accounts = {patient, *charts[0].linked} - charts[0].merged_only
+        return replace(chart, merged_only=frozenset(person.accounts) - own_accounts)
 
     async def _open(self, requester: FhirRequester, patient: bytes) -> ReadableChart:
         gate = self._services.gate
@@ -254,7 +263,8 @@ class ChartSource:
         )
         # Scopes and roles may hide the link, but the caller must still learn that the check is incomplete.
         links = await active_links(requester.session, details.chart if details else open_chart)
-        linked_accounts = [*(link.other for link in links), *await gate.merged_accounts(requester, patient)]
+        linked_accounts = [link.other for link in links]
+        merged_only = frozenset(await gate.merged_accounts(requester, patient)).difference(linked_accounts)
         # The gate also knows the denials that the patient has signed in a linked account.
         has_all_sensitive = scope.has_all_sensitive and not await gate.limited_patients(requester, [patient])
         return ReadableChart(
@@ -262,11 +272,12 @@ class ChartSource:
             gaps,
             cached_chart[2],
             frozenset(general_records),
-            linked_accounts,
+            [*linked_accounts, *sorted(merged_only)],
             has_all_sensitive and not unreadable_types and merged_limit is None,
             sensitive_gap=sensitive_gap,
             has_general_consent=scope.has_general_consent and not is_own_only,
             is_excerpt=bool(open_chart.only_types),
+            merged_only=merged_only,
         )
 
     async def rules(self) -> Rules:

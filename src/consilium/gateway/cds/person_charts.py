@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
+from dataclasses import replace
 
 from consilium.appkit import deaths
 from consilium.appkit.person_chart import PersonChart
 from consilium.contracts.kernel import classes
+from consilium.formats.decision_support import Chart
 from consilium.gateway.applications.context import Services
 from consilium.gateway.cds.charts import ChartSource, ReadableChart
 from consilium.gateway.charts.cache import OpenCharts
@@ -24,7 +26,9 @@ class PersonCharts:
         self._cache = cache
         self._sources: dict[tuple[str, ...], ChartSource] = {}
 
-    async def read(self, requester: FhirRequester, patient: bytes, types: Collection[str]) -> PersonChart:
+    async def read(
+        self, requester: FhirRequester, patient: bytes, types: Collection[str], with_merged: bool
+    ) -> PersonChart:
         """Return a person's records of some types. Raises Refused `gateway.denied` or `gateway.unreachable`."""
         resource_types = tuple(sorted({"Patient", *types}))
         if resource_types not in self._sources:
@@ -37,6 +41,12 @@ class PersonCharts:
         entries = chart.entries.values()
         request_facts.report(records=[entry.record for entry in entries if entry.record])
         request_facts.report_access(read={patient, *(entry.patient for entry in entries)})
+        if chart.merged_only and not with_merged:
+            records = [
+                record for record, entry in chart.entries.items() if entry.patient not in chart.merged_only
+            ]
+            own_chart = await asyncio.to_thread(Chart, records, chart.chart.rules, chart.chart.today)
+            chart = replace(chart, chart=own_chart)
         return await person_chart_of(self._services, requester, patient, chart, types)
 
 

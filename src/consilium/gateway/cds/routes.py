@@ -225,7 +225,8 @@ class DecisionSupport:
             raise Refused("gateway.bad_request", "no schedule is loaded: see `consilium terminology load`")
         members = await query(named_members, patient_list, hospital.known_patients, hospital.systems, now_ms)
         hidden_patients = await self._services.gate.hidden_patients(requester, members)
-        patients = [patient for patient in members if patient not in hidden_patients]
+        listed_accounts = await self._services.gate.one_per_patient(members.keys() - hidden_patients)
+        patients = [patient for patient in members if patient in listed_accounts]
         declare(list_type)
         end, rows = int(offset) + PAGE_PATIENTS, []
         page = patients[int(offset) : end]

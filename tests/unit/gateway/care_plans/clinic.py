@@ -36,6 +36,7 @@ class Clinic:
         self.has_general_consent = False
         self.linked_resources = {}
         """The resources of each linked account."""
+        self.merged_only = frozenset()
         self.notify = mock.AsyncMock(return_value=True)
         self.gate = SimpleNamespace(
             **{
@@ -72,6 +73,7 @@ class Clinic:
             frozenset([b"general"]),
             linked,
             has_general_consent=self.has_general_consent,
+            merged_only=self.merged_only - {account},
         )
 
     async def reported_deaths(self, session, accounts):

@@ -9,6 +9,8 @@ from structlog.testing import capture_logs
 from consilium.database import care_plans, recorded_deaths
 from consilium.formats.decision_support import checks
 from consilium.gateway.care_plans import reminders
+from consilium.gateway.cds.person_charts import PersonCharts
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from tests.unit.formats.care_plans.examples import START
 from tests.unit.formats.decision_support.examples import concept
@@ -188,3 +190,21 @@ def test_a_restore_without_the_journal_warns_of_newer_plans(clinic, has_journal,
     assert care_plans.PATIENTS.info["journaled"]
     with clinic.database.write() as transaction:
         assert len(hook(transaction, has_journal)) == count
+
+
+async def test_a_merged_accounts_records_neither_cause_nor_complete_a_proposal(screened):
+    diabetes = {"resourceType": "Condition", "code": concept("icd-10|E11.9|Type 2 diabetes")}
+    screened.linked_resources[OTHER_ACCOUNT], screened.merged_only = [diabetes], frozenset([OTHER_ACCOUNT])
+    await screened.recipients_on(0)
+    assert screened.record_proposals() == {"Colonoscopy": ("active", False)}
+    screened.linked_resources[OTHER_ACCOUNT].append(COLONOSCOPY)
+    await screened.recipients_on(60)
+    assert screened.record_proposals() == {"Colonoscopy": ("revoked", False)}
+
+
+@pytest.mark.parametrize("with_merged", [False, True])
+async def test_an_applications_job_gets_no_records_of_a_merged_account(clinic, with_merged):
+    clinic.linked_resources[OTHER_ACCOUNT], clinic.merged_only = [COLONOSCOPY], frozenset([OTHER_ACCOUNT])
+    requester = FhirRequester(clinic.session, is_service=True)
+    person = await PersonCharts(clinic.services, None).read(requester, ADA, ["Procedure"], with_merged)
+    assert (bool(person.chart.of_types("Procedure")), person.accounts) == (with_merged, {ADA, OTHER_ACCOUNT})

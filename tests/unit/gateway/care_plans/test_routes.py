@@ -19,7 +19,7 @@ from consilium.gateway.rest.responses import decode
 from consilium.ledger.errors import Refused
 from tests.unit.formats.care_plans.examples import schedule_of
 from tests.unit.formats.decision_support.examples import concept
-from tests.unit.gateway.care_plans.clinic import ADA, clinic as clinic
+from tests.unit.gateway.care_plans.clinic import ADA, OTHER_ACCOUNT, clinic as clinic
 
 
 @pytest.fixture
@@ -142,3 +142,15 @@ async def test_a_withheld_record_does_not_change_a_plans_answer(clinic, get):
     report = await get("Patient", id="ada")
     clinic.gaps, clinic.has_general_consent = [checks.OWN_RECORDS_ONLY], True
     assert await get("Patient", id="ada") == report
+
+
+async def test_the_worklist_has_one_row_with_the_plans_of_merged_accounts(clinic, get):
+    clinic.linked_resources[OTHER_ACCOUNT] = [
+        clinic.patient,
+        clinic.plan | {"id": "second", "title": "Asthma"},
+    ]
+    care_plans.change(clinic.database, OTHER_ACCOUNT, 0, has_plan=True)
+    assert len((await get("worklist"))["patients"]) == 2
+    clinic.gate.merged_accounts.side_effect = lambda requester, account: {ADA, OTHER_ACCOUNT} - {account}
+    (report,) = (await get("worklist"))["patients"]
+    assert [plan["own"] for plan in report["plans"]] == [True, True]
