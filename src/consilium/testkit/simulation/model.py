@@ -144,6 +144,17 @@ class Disclosure:
     route: str
 
 
+@dataclass
+class Merge:
+    """A hospital's merge of two accounts. Its number counts that hospital's merges."""
+
+    hospital: str
+    number: int
+    survivor: str
+    retired: str
+    is_undone: bool = False
+
+
 class Model:
     """The people, items and provisions of one story."""
 
@@ -158,6 +169,7 @@ class Model:
         self.executors: list[Provision] = []
         self.emergencies: list[Provision] = []
         self.disclosures: list[Disclosure] = []
+        self.merges: list[Merge] = []
 
     @property
     def accounts(self) -> list[str]:
@@ -177,6 +189,26 @@ class Model:
     def chart(self, patient: str) -> list[Item]:
         """Return a patient's items, except those of applications."""
         return [item for item in self.items.values() if item.patient == patient and item.rule is None]
+
+    def merged_with(self, patient: str, hospital: str) -> set[str]:
+        """Return the other accounts that a hospital treats as this patient."""
+        accounts = [patient]
+        for account in accounts:
+            for merge in self.merges:
+                pair = (merge.survivor, merge.retired)
+                if merge.hospital == hospital and not merge.is_undone and account in pair:
+                    accounts += [other for other in pair if other not in accounts]
+        return set(accounts[1:])
+
+    def has_merged_block(self, patient: str, reader: Person) -> bool:
+        """Return whether a merged account may block a staff member or their employer. Only gateways apply it."""
+        accounts = self.merged_with(patient, reader.institution)
+        return any(
+            block.patient in accounts
+            and block.grantee in (reader.name, reader.institution)
+            and self.is_in_force(block) is not False
+            for block in self.blocks.values()
+        )
 
     def is_before(self, deadline_ms: int) -> Answer:
         """Return whether a deadline is still in the future."""
@@ -228,6 +260,8 @@ class Model:
             has_access = all_of(_role_allows(reader, item), self._staff_may_read(reader, item))
         else:
             has_access = reader.name == item.patient or self._relative_may_read(reader, item)
+        if has_access and reader.is_staff and self.has_merged_block(item.patient, reader):
+            has_access = None
         return all_of(has_access, item.filed.holds, negate(reader.suspended.holds), negate(item.erased.holds))
 
     def owes(self, reader_name: str, item: Item) -> bool:

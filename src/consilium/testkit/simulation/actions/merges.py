@@ -1,4 +1,4 @@
-"""A hospital merges two different patients by mistake, and undoes the merge. Nobody may read more in between."""
+"""A hospital merges two different patients by mistake, and later undoes the merge. Nobody may read more in between."""
 
 from __future__ import annotations
 
@@ -11,19 +11,16 @@ from consilium.testkit.simulation.actions.inputs import _register_number
 from consilium.testkit.simulation.actions.people import chart_readers, hospitals
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Action, Violation, pick, require
 from consilium.testkit.simulation.markers import markers_in
+from consilium.testkit.simulation.model import Merge
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.4
 PAGE_RECORDS: Final = 500
 
 
-class MergeCounts(dict[str, int]):
-    """The number of merges that each hospital has made, which is also the number of its last merge."""
-
-
 async def _read_chart(world: World, reader: str, account: str) -> bytes:
     """Return a whole chart. The address changes with each merge, because a gateway refuses what looks like polling."""
-    page_size = PAGE_RECORDS - world.state(MergeCounts)[world.person(reader).institution]
+    page_size = PAGE_RECORDS - sum(1 + merge.is_undone for merge in world.model.merges)
     path = f"/fhir/Patient/{world.identity(account).hex()}/$everything?_count={page_size}"
     return (await world.http(reader).get(path)).body
 
@@ -40,19 +37,24 @@ async def _read_merged(world: World, reader: str, accounts: tuple[str, str]) -> 
     """Read both accounts. The world checks every response against the consents of each record's own account."""
     model = world.model
     items = [item for account in accounts for item in model.chart(account)]
-    parties = (reader, world.person(reader).institution)
-    has_block = any(block.patient in accounts and block.grantee in parties for block in model.blocks.values())
     is_blocked = any(model.is_blocked(account, reader) for account in accounts)
     for account in accounts:
         chart = await _read_chart(world, reader, account)
         if is_blocked and markers_in(chart):
             raise Violation(ONLY_ALLOWED, f"{reader} read {account}, although a merged account blocks them")
-        if not has_block and any(model.owes(reader, item) for item in model.chart(account)):
+        if any(model.owes(reader, item) for item in model.chart(account)):
             world.expect(DRAINED, reader, items, chart, "the merged chart")
 
 
-class MergeAndUndo(Action, frozen=True):
-    """{hospital} merges {retired} into {survivor}, its staff read both charts, and it undoes the merge."""
+async def _readers_after_command(world: World, hospital: str) -> list[str]:
+    """Wait until the hospital's gateway has looked up the merges again, and return the staff who can read charts."""
+    await asyncio.sleep(FRESH_MS / 1_000)
+    readers = [name for name in chart_readers(world) if world.person(name).institution == hospital]
+    return list(filter(world.model.is_active, readers))
+
+
+class MergePatients(Action, frozen=True):
+    """{hospital} merges {retired} into {survivor}, and its staff read both charts."""
 
     is_interruptible = False
     hospital: str
@@ -66,23 +68,43 @@ class MergeAndUndo(Action, frozen=True):
         return cls(pick(rng, hospitals(world)), survivor, retired)
 
     async def run(self, world: World) -> None:
-        accounts = (self.survivor, self.retired)
+        model, accounts = world.model, (self.survivor, self.retired)
         require(not world.network.faults and self.hospital in world.members)
-        require(all(map(world.model.is_active, accounts)))
+        require(all(map(model.is_active, accounts)))
+        merges = [merge for merge in model.merges if merge.hospital == self.hospital]
+        require(all(merge.is_undone or merge.retired not in accounts for merge in merges))
         for account in accounts:
             await world.once(_register_number, self.hospital, account)
-        institution, counts = world.institution(self.hospital), world.state(MergeCounts)
         survivor_id, retired_id = (world.identity(account).hex() for account in accounts)
         options = ("--patient", survivor_id, "--duplicate", retired_id, "--reason", "They look alike")
-        await institution.command("merges", "create", *options)
-        counts[self.hospital] = counts.get(self.hospital, 0) + 1
-        readers = [name for name in chart_readers(world) if world.person(name).institution == self.hospital]
-        try:
-            await asyncio.sleep(FRESH_MS / 1_000)  # A gateway learns of a command's merge at its next lookup.
-            for reader in filter(world.model.is_active, readers):
-                await _read_merged(world, reader, accounts)
-        finally:
-            await institution.command("merges", "undo", str(counts[self.hospital]), "--reason", "They differ")
-        for reader in filter(world.model.is_active, readers):
-            await _read_separated(world, reader, self.survivor, self.retired)
-            await _read_separated(world, reader, self.retired, self.survivor)
+        model.merges.append(Merge(self.hospital, len(merges) + 1, *accounts))
+        await world.institution(self.hospital).command("merges", "create", *options)
+        for reader in await _readers_after_command(world, self.hospital):
+            await _read_merged(world, reader, accounts)
+
+
+class UndoMerge(Action, frozen=True):
+    """{hospital} undoes the merge that retired {retired}, and its staff read both charts."""
+
+    is_interruptible = False
+    hospital: str
+    retired: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        merge = pick(rng, [merge for merge in world.model.merges if not merge.is_undone])
+        return cls(merge.hospital, merge.retired)
+
+    async def run(self, world: World) -> None:
+        require(not world.network.faults and self.hospital in world.members)
+        merges = [merge for merge in world.model.merges if merge.hospital == self.hospital]
+        merge = require(
+            next((merge for merge in merges if merge.retired == self.retired and not merge.is_undone), None)
+        )
+        require(all(map(world.model.is_active, (merge.survivor, merge.retired))))
+        institution = world.institution(self.hospital)
+        await institution.command("merges", "undo", str(merge.number), "--reason", "They differ")
+        merge.is_undone = True
+        for reader in await _readers_after_command(world, self.hospital):
+            await _read_separated(world, reader, merge.survivor, merge.retired)
+            await _read_separated(world, reader, merge.retired, merge.survivor)

@@ -57,7 +57,9 @@ def _check_progress(world: World, reader: str, patient: str, plan: dict[str, Any
     model, start = world.model, require(world.state(Plans).get(plan["title"])).start
     results = [model.items[marker] for marker, day in world.state(Results).items() if day >= start]
     results = [result for result in results if result.patient == patient]
-    is_linked = bool(world.person(patient).linked_account)
+    is_linked = bool(
+        world.person(patient).linked_account or model.merged_with(patient, world.person(reader).institution)
+    )
     (activity,) = plan["activities"]
     status = activity["current"]["status"]
     if status in ("completed", "reported"):
@@ -235,6 +237,7 @@ class Remind(Action, frozen=True):
         is_shared = model.covers(model.consents.values(), self.patient, hospital)
         has_limits = (
             world.person(self.patient).linked_account
+            or model.merged_with(self.patient, hospital)
             or model.blocks
             or "erased records" in model.states_of(self.patient)
         )

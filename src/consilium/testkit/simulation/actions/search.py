@@ -24,7 +24,8 @@ def may_find(world: World, reader_name: str, patient_name: str) -> Answer:
     may_be_enrolled = patient.institution == reader.institution or patient.institution not in world.members
     is_own_patient = any_of((is_registered, None if may_be_enrolled else False))
     obstacles = (reader.suspended.holds, patient.erased.holds, model.is_blocked(patient_name, reader_name))
-    return all_of(is_own_patient, bool(reader.roles), negate(any_of(obstacles)))
+    may_be_hidden = None if model.has_merged_block(patient_name, reader) else False
+    return all_of(is_own_patient, bool(reader.roles), negate(any_of((*obstacles, may_be_hidden))))
 
 
 class Register(Action, frozen=True):
@@ -74,5 +75,6 @@ class Search(Action, frozen=True):
                 if may_find(world, self.reader, name) is False:
                     raise Violation(ONLY_ALLOWED, f"{self.reader} found {name}")
                 model.disclosures.append(Disclosure(self.reader, name, model.now_ms(), reply.route))
-            if is_owed and self.patient not in found and not world.network.faults:
+            accounts = {self.patient, *model.merged_with(self.patient, world.person(self.reader).institution)}
+            if is_owed and accounts.isdisjoint(found) and not world.network.faults:
                 raise Violation(DRAINED, f"{self.reader} did not find {self.patient}: {reply.text[:300]}")
