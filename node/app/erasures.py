@@ -7,7 +7,7 @@ from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
-from consilium.database import Database, care_relationships, recorded_deaths
+from consilium.database import Database, care_relationships, following, inbox, recorded_deaths
 from consilium.gateway.writes.store import WriteStore
 from consilium.ingest import identity_erasure
 from consilium.node.app.retention_expiry import retention_ends
@@ -47,11 +47,12 @@ def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
         return record is not None and records.is_erased(chain.state, record)
 
     WriteStore(database).erase_versions(patient, is_erased)
-    database.prepare(care_relationships.SCHEMA)
-    database.prepare(recorded_deaths.SCHEMA)
+    stores = (care_relationships, following, inbox, recorded_deaths)
+    for store in stores:
+        database.prepare(store.SCHEMA)
     with database.write() as transaction:
-        care_relationships.erase_copies(transaction, patient, is_erased)
-        recorded_deaths.erase_copies(transaction, patient, is_erased)
+        for store in stores:
+            store.erase_copies(transaction, patient, is_erased)
     for application, hooks in plugins.privacy_hooks().items():
         if hooks.erase_copies is not None:
             for schema in plugins.schemas_of(application):

@@ -387,7 +387,14 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
-    from consilium.database import care_plans, care_relationships, chart_entries, staff_merges
+    from consilium.database import (
+        care_plans,
+        care_relationships,
+        chart_entries,
+        following,
+        inbox,
+        staff_merges,
+    )
     from consilium.ingest.review import correction_requests
     from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
@@ -409,6 +416,10 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("care_plans", section, json_value(value))
     for section, value in care_relationships.export(transaction, patient):
         yield DataItem("care", section, json_value(value))
+    for section, value in following.export(transaction, patient):
+        yield DataItem("following", section, json_value(value))
+    for section, value in inbox.export(transaction, patient):
+        yield DataItem("inbox", section, json_value(value))
     for merged_account in staff_merges.other_accounts(transaction, patient):
         yield DataItem("merges", "accounts", json_value(merged_account))
     for application, hooks in plugins.privacy_hooks().items():

@@ -147,7 +147,7 @@ if TYPE_CHECKING:
     from consilium.appkit.staff_actions import Act, Desk
     from consilium.appkit.strict_mode import is_strict, require_owner
     from consilium.appkit.tag_policy import TagPolicy
-    from consilium.appkit.task_feed import StaffTask, TaskFeed
+    from consilium.appkit.task_feed import InboxFeed, PendingWork, StaffTask, TaskFeed
     from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
@@ -205,6 +205,7 @@ __all__ = [
     "FreeSlot",
     "Funds",
     "HeldEscrow",
+    "InboxFeed",
     "Issue",
     "Job",
     "JobContext",
@@ -223,6 +224,7 @@ __all__ = [
     "PatientRegistry",
     "PatientRequest",
     "Payments",
+    "PendingWork",
     "PersonChart",
     "Priced",
     "PrivacyHooks",

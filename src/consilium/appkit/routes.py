@@ -23,7 +23,7 @@ import msgspec
 
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.route_context import Context, JobContext
-from consilium.appkit.task_feed import TaskFeed
+from consilium.appkit.task_feed import InboxFeed, TaskFeed
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -237,6 +237,7 @@ class Routes:
         tasks: The tasks that the gateway delivers to subscribers.
         smart_capabilities: What the application adds to `capabilities` in `.well-known/smart-configuration`.
         cards: Returns the application's cards for the decision support hook `patient-view`. They need no permission.
+        inbox: The unfinished work that the staff's inbox shows.
     """
 
     permissions: Mapping[str, str]
@@ -248,6 +249,7 @@ class Routes:
     tasks: TaskFeed | None = None
     smart_capabilities: tuple[str, ...] = ()
     cards: Callable[[JobContext, PersonChart], Awaitable[list[Card]]] | None = None
+    inbox: InboxFeed | None = None
 
     def __post_init__(self) -> None:
         for name in (*self.permissions, *self.roles, *(job.name for job in self.jobs)):
@@ -255,7 +257,7 @@ class Routes:
                 raise ValueError(f"{name!r}: use at most 32 lowercase letters, digits and hyphens")
         used_permissions = {name for route in self.routes for name in permissions_of(route)} - {PUBLIC}
         used_permissions |= {name for role in self.roles.values() for name in role.permissions}
-        used_permissions |= {self.tasks.permission} if self.tasks else set()
+        used_permissions |= {feed.permission for feed in (self.tasks, self.inbox) if feed}
         if undeclared_permissions := sorted(used_permissions - self.permissions.keys()):
             raise ValueError(
                 f"these permissions are used but not declared: {', '.join(undeclared_permissions)}"

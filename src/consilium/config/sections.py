@@ -784,6 +784,14 @@ class GatewaySection(Section, frozen=True):
     audit_log_days: Annotated[
         int, Meta(ge=1, le=36_600, description="The number of days for which the audit log keeps an event.")
     ] = 2_192
+    escalation_minutes: Annotated[
+        int,
+        Meta(
+            ge=1,
+            le=1_440,
+            description="The time after which an unacknowledged critical item in the inbox goes to the team.",
+        ),
+    ] = 30
     filing_delay_s: Annotated[
         int,
         Meta(

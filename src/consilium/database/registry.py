@@ -39,6 +39,8 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.new_staff",
     "consilium.database.care_plans",
     "consilium.database.care_relationships",
+    "consilium.database.following",
+    "consilium.database.inbox",
     "consilium.database.recorded_deaths",
     "consilium.database.staff_merges",
     # The node

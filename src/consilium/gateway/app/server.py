@@ -54,6 +54,7 @@ from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.ihe import cross_reference
 from consilium.gateway.ihe.backfill import DUPLICATES_INTERVAL_S, IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
+from consilium.gateway.inbox.wiring import Inbox
 from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
 from consilium.gateway.rest import metadata, reads
@@ -320,6 +321,17 @@ async def serve(
         merges = await asyncio.to_thread(
             MergeRoutes, smart.at_portal, exchange.directory, gate, session, trail
         )
+    inbox = None
+    if smart is not None:
+        inbox = await asyncio.to_thread(
+            Inbox,
+            services,
+            smart,
+            context.custodians,
+            applications.pending_work,
+            trail,
+            settings.escalation_minutes,
+        )
     audit_log = await asyncio.to_thread(
         AuditLogRoutes,
         database,
@@ -355,6 +367,7 @@ async def serve(
         else (),
         review.routes() if review else (),
         merges.routes() if merges else (),
+        inbox.routes if inbox else (),
         chart_status.routes(
             smart.at_portal,
             charts,
@@ -428,6 +441,7 @@ async def serve(
                 upkeep(DUPLICATES_INTERVAL_S, backfill.find_duplicates), name="gateway.duplicates"
             ),
             asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
+            *([asyncio.create_task(inbox.run(), name="gateway.inbox")] if inbox else []),
         ]
     try:
         if runner.server is None:

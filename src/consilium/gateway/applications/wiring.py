@@ -17,6 +17,7 @@ from aiohttp import hdrs, web
 from consilium.appkit.person_chart import PersonChart
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.routes import PUBLIC, FhirOperation, Job, Routes, operation_class_of
+from consilium.appkit.task_feed import PendingWork
 from consilium.client.certified_state import CertifiedState
 from consilium.contracts.network import rules
 from consilium.formats.decision_support import Card
@@ -136,6 +137,25 @@ class ApplicationRoutes:
             if application_routes.cards is not None and name in running_applications:
                 for card in await application_routes.cards(await self._context(name, fhir_url), person):
                     yield card
+
+    async def pending_work(
+        self, requester: FhirRequester, fhir_url: str
+    ) -> list[tuple[str, str, PendingWork]]:
+        """Return the running applications' work that a person may see, each with its application and its kind."""
+        running_applications, entries = await self.running(), list[tuple[str, str, PendingWork]]()
+        for name, application_routes in self._applications.items():
+            feed = application_routes.inbox
+            if (
+                feed
+                and name in running_applications
+                and feed.permission in await self.permissions_of(requester, name)
+            ):
+                pending = await feed.pending(await self._context(name, fhir_url), requester.session.identity)
+                withheld = await self.withheld_categories(
+                    requester, name, {work.patient for work in pending}, None
+                )
+                entries += [(name, feed.kind, work) for work in pending if work.patient not in withheld]
+        return entries
 
     async def _context(self, application: str, fhir_url: str) -> ApplicationContext:
         shared = self._shared

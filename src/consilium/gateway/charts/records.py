@@ -34,7 +34,7 @@ from consilium.contracts.records.records import BUNDLES
 from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.gateway.charts import listing
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
-from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral, with_versions
 from consilium.gateway.charts.openings import (
     OUTAGES,
@@ -177,6 +177,7 @@ class ChartReader:
         fingerprints_of: Fingerprints | None = None,
     ) -> None:
         self.openings: Final = Openings(custodians, clock_ms)
+        self._custodians = custodians
         self._clock_ms = clock_ms
         self._fingerprints_of = fingerprints_of
 
@@ -242,6 +243,70 @@ class ChartReader:
         return await asyncio.to_thread(
             _build_chart, task, own_read, external_read, served_as or patient, until_ms, is_unreached
         )
+
+    async def read_some(
+        self,
+        requester: FhirRequester,
+        patient: bytes,
+        institution: bytes,
+        record_lines: Sequence[RecordLine],
+        record_ids: Collection[bytes],
+    ) -> dict[bytes, Entry]:
+        """Read only some records of a chart, and return those that were allowed, by record id.
+
+        Each is an entry of its own, even if it is an earlier version of another. The caller predicts the decision.
+
+        Raises:
+            Refused: `gateway.unreachable` if an allowed record did not open, or `rpc.*`.
+        """
+        lines = [line for line in record_lines if line.record in record_ids]
+        own_ids = [line.record for line in lines if line.author == institution]
+        own_opened = await _read_own(requester, patient, own_ids)
+        external_read = await self._read_named(
+            requester, patient, institution, [line for line in lines if line.author != institution]
+        )
+        withheld = own_opened.withheld if isinstance(own_opened, Fetched) else ()
+        if external_read.failed - external_read.lost or any(
+            record.refusal.code.startswith(OUTAGES) for record in withheld
+        ):
+            raise Refused("gateway.unreachable", "some records cannot be retrieved at present")
+        reads = [*((record, None) for record in own_opened), *external_read.reads]
+
+        def assemble() -> dict[bytes, Entry]:
+            records = _chart_records([replace(line, later=None) for line in lines], record_ids, reads)
+            chart = assemble_chart(requester.session.chain_id, patient, institution, records)
+            older_entries = (entry for versions in chart.older.values() for entry in versions)
+            return {entry.record: entry for entry in (*older_entries, *chart.entries) if entry.record}
+
+        return await asyncio.to_thread(assemble)
+
+    async def withheld_among(
+        self, requester: FhirRequester, patient: bytes, institution: bytes, record_ids: Collection[bytes]
+    ) -> set[bytes]:
+        """Request some of other institutions' records, and return those that the ledger or the custodians withhold."""
+        lines = await _lines_of(requester.session, patient, record_ids)
+        external_read = await self._read_named(
+            requester, patient, institution, [line for line in lines if line.record in record_ids]
+        )
+        opened_ids = {record.record for record, _ in external_read.reads}
+        return set(record_ids) - opened_ids - external_read.large - external_read.failed
+
+    async def _read_named(
+        self, requester: FhirRequester, patient: bytes, institution: bytes, lines: Sequence[RecordLine]
+    ) -> ExternalRead:
+        if not lines:
+            return ExternalRead()
+        wanted = WantedRecords(lines, {line.compartment for line in lines}, ())
+        openings = Openings(self._custodians, self._clock_ms)  # No later read may reuse this decision.
+        try:
+            outcome = await openings.read(requester, patient, institution, wanted)
+        finally:
+            openings.close_others()
+        if isinstance(outcome, Refused):
+            raise outcome
+        if outcome.is_incomplete or outcome.is_loading:
+            raise Refused("gateway.unreachable", "some records cannot be retrieved at present")
+        return outcome
 
     async def _list(self, task: _Task) -> tuple[_Plan, Deferral | None]:
         """List the chart, and choose the records to defer. A long chart is listed only as far as it is needed."""

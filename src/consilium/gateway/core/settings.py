@@ -52,6 +52,10 @@ class Settings(Protocol):
         """The number of days for which the audit log keeps an event."""
 
     @property
+    def escalation_minutes(self) -> int:
+        """The time after which an unacknowledged critical item goes to the team."""
+
+    @property
     def filing_delay_s(self) -> int:
         """The longest time for which a filed chart entry waits for its batch."""
 

@@ -27,6 +27,9 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         # The start page requests these for all users. Their handlers leave out what the roles do not allow.
         "/fhir/$lists",
         "GET /staff/handovers",
+        "/staff/inbox",
+        "/staff/inbox/counts",
+        "/staff/inbox/{item}",
         "GET /staff/unfinished",
     ),
     OperationClass.APPLICATION_READ: ("/fhir/Task/{id}",),
@@ -54,6 +57,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/fhir/Patient/{patient}/{type}",
         "/fhir/Provenance/{id}/$receipt",
         "/staff/charts/{patient}",
+        "GET /staff/following/{patient}",
         "/staff/moves/{patient}/{record}",
     ),
     OperationClass.WRITE: (
@@ -106,6 +110,12 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/cds-services/care-plans/Patient/{id}",
     ),
     OperationClass.HANDOVER: (
+        "/staff/absences/{person}",
+        "PUT /staff/following/{patient}",
+        "DELETE /staff/following/{patient}",
+        "/staff/inbox/{item}/acknowledgement",
+        "/staff/teams",
+        "/staff/teams/{team}",
         "POST /staff/handovers",
         "/staff/handovers/{id}/confirmed",
         "/staff/unfinished/{about}",

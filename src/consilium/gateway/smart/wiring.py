@@ -67,6 +67,7 @@ class Smart:
     subscriber_access: SubscriberAccess
     cds_clients: CdsClients
     patient_logins: OpenIdPatientLogins
+    session_keys: SessionKeyManager
 
 
 @asynccontextmanager
@@ -134,6 +135,7 @@ async def open_smart_server(
                 subscriber_access=SubscriberAccess(clients, store, session_keys),
                 cds_clients=CdsClients(clients, store, session_keys, fetcher),
                 patient_logins=OpenIdPatientLogins(fetcher, hospital, settings.issuer),
+                session_keys=session_keys,
             )
         finally:
             sweep_task.cancel()

@@ -22,6 +22,7 @@ ROUTES = Routes(
     settings=monitoring.Settings,
     jobs=(Job("gateway", monitoring.CHECK_INTERVAL_S, monitoring.work),),
     tasks=tasks.FEED,
+    inbox=tasks.INBOX,
     routes=(
         FhirOperation(
             "Observation/$submit",

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from consilium.appkit import StaffTask, TaskFeed
+from consilium.appkit import InboxFeed, JobContext, PendingWork, StaffTask, TaskFeed
 from consilium.applications.devices.database import alerts
 from consilium.applications.devices.database.store import DeviceDatabase
 
@@ -58,4 +58,15 @@ async def _find_task(database: Database, alert_id: bytes) -> StaffTask | None:
     return next(iter(await _load_tasks(database, alert=alert_id)), None)
 
 
+async def _unanswered_alerts(context: JobContext, _: bytes) -> list[PendingWork]:
+    async with DeviceDatabase(context.database) as device_database:
+        open_alerts = await device_database.ask(alerts.open_alerts)
+    return [
+        PendingWork(alert.id.hex(), alert.person, alert.rule, alert.flagged_ms or alert.last_ms, "#/alerts")
+        for alert in open_alerts
+        if STATUSES[alert.state] == "requested"
+    ]
+
+
+INBOX: Final = InboxFeed("monitor", "task", _unanswered_alerts)
 FEED: Final = TaskFeed("monitor", _tasks_after, _tasks_of_patient, _find_task)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import Job, Role, Route, Routes
+from consilium.appkit import InboxFeed, Job, Role, Route, Routes
 from consilium.applications.messages.model import FILES_BYTES_MAX, Tip
 from consilium.applications.messages.routes import inbox, notifier, tips, views
 
@@ -28,6 +28,7 @@ ROUTES: Final = Routes(
         "messages.rate_limited": 429,
         "messages.unknown_thread": 404,
     },
+    inbox=InboxFeed("answer", "message", inbox.awaiting_reply),
     jobs=(Job("notify", 3.0, notifier.notify_patients), Job("expire", 3_600.0, notifier.expire_uploads)),
     routes=(
         Route(

@@ -26,11 +26,16 @@ def writer_of(context: Context) -> Writer:
 
 async def own_teams(context: Context) -> dict[str, Team]:
     """Return the teams whose inbox the caller may read."""
-    teams_by_id, caller_id = await store_of(context).run(teams.by_id), context.caller.person
+    return await teams_of(context, context.caller.person)
+
+
+async def teams_of(context: JobContext, person: bytes) -> dict[str, Team]:
+    """Return the teams whose inbox a staff member may read."""
+    teams_by_id = await store_of(context).run(teams.by_id)
     joined_team_ids = {""}
     if any(team.members for team in teams_by_id.values()):
         ledger_team_ids = await CertifiedState(context.session.rpc).judge(
-            lambda state: ledger_teams.teams_of(state, caller_id)
+            lambda state: ledger_teams.teams_of(state, person)
         )
         joined_team_ids |= {ledger_team_id.hex() for ledger_team_id in ledger_team_ids}
     return {team.id: team for team in teams_by_id.values() if team.members in joined_team_ids}

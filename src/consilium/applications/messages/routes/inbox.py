@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from consilium.appkit import Context, Request, Response, RouteError, deaths
+from consilium.appkit import Context, JobContext, PendingWork, Request, Response, RouteError, deaths
 from consilium.applications.messages.database import files, teams, threads
 from consilium.applications.messages.errors import CHANGED, NOT_REGISTERED, UNKNOWN_TEAM, UNKNOWN_THREAD
 from consilium.applications.messages.formats import filing
@@ -20,6 +20,7 @@ from consilium.applications.messages.routes.access import (
     open_thread,
     own_teams,
     store_of,
+    teams_of,
     writer_of,
 )
 from consilium.database import DatabaseTransaction
@@ -43,6 +44,25 @@ async def list_threads(context: Context, request: Request) -> Response:
     rows = await _visible_rows(context, team_threads, caller_teams)
     inbox = views.Inbox(rows, len(team_threads) - len(rows), len(team_threads) == THREADS_LISTED_MAX)
     return Response(inbox, patients=sorted({bytes.fromhex(row.thread.patient) for row in rows}))
+
+
+async def awaiting_reply(context: JobContext, person: bytes) -> list[PendingWork]:
+    """Return the threads of a staff member's teams in which the patient has written last."""
+    team_ids = list(await teams_of(context, person))
+    open_threads = await store_of(context).run(
+        lambda transaction: threads.of_teams(transaction, team_ids, THREADS_LISTED_MAX, is_done=False)
+    )
+    return [
+        PendingWork(
+            thread.id,
+            bytes.fromhex(thread.patient),
+            thread.subject,
+            thread.updated_ms,
+            f"#/inbox/{thread.id}",
+        )
+        for thread in open_threads
+        if thread.last_reply < thread.count
+    ]
 
 
 async def search(context: Context, request: Request) -> Response:

@@ -1,0 +1,421 @@
+"""The store of the clinicians' inbox: its items, its teams, and the new records that the gateway has yet to check.
+
+An item has a name that is unique for its patient, so adding it twice has no effect. It stays open until somebody
+acknowledges it. The functions here block, and raise Refused `database.*`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Final, Literal
+
+import msgspec
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database.schema import StoreSchema, Unowned, patient_column
+from consilium.database.transaction import DatabaseTransaction
+from consilium.runtime.clock import wall_ms
+
+Kind = Literal[
+    "admission",
+    "discharge",
+    "emergency-visit",
+    "result",
+    "corrected-result",
+    "letter",
+    "referral",
+    "order",
+    "overdue-order",
+    "overdue-referral",
+]
+State = Literal["waiting", "open", "done"]
+Change = Literal["", "corrected", "withdrawn", "outdated", "erased"]
+
+ALL_CLINICIANS: Final = ""
+"""The id of the default team."""
+KEPT_MS: Final = 400 * DAY_MS
+"""How long a closed item is kept, so that a correction can reopen it."""
+ID_BYTES: Final = 16
+_CRITICAL_POSITION: Final = 1 << 50
+
+SCHEMA: Final = StoreSchema("inbox")
+ITEMS: Final = SCHEMA.table(
+    "items",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("state", sa.Text, nullable=False),
+    sa.Column("clinician", sa.LargeBinary),  # a keyed hash
+    sa.Column("team", sa.Text),  # null while only the clinician has the item
+    sa.Column("position", sa.BigInteger, nullable=False),
+    sa.Column("due_ms", sa.BigInteger, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Index("ix_inbox_items_clinician", "state", "clinician", "position", "id"),
+    sa.Index("ix_inbox_items_team", "state", "team", "position", "id"),
+    retainable=False,
+)
+CHECKS: Final = SCHEMA.table(
+    "checks",
+    sa.Column("key", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("due_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    retainable=False,
+)
+SETTINGS: Final = SCHEMA.table(
+    "settings",
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A row holds the teams, the absences of staff, or a position on the ledger.",
+        until="the database is deleted",
+    ),
+)
+
+
+class Part(msgspec.Struct, frozen=True):
+    """What an item says about one record.
+
+    Attributes:
+        record: The record's ledger id, or empty if the part describes no record.
+        time_ms: The clinical time, or 0 if it is unknown.
+        end_ms: The end of a stay.
+        flag: The sender's interpretation code, such as `HH`.
+        change: What has happened since the first notice. `outdated` means that a newer version was not read.
+        digest: A hash of the clinical content, which a repair or a reclassification does not change.
+    """
+
+    title: str
+    record: bytes = b""
+    resource_type: str = ""
+    value: str = ""
+    time_ms: int = 0
+    end_ms: int = 0
+    flag: str = ""
+    is_critical: bool = False
+    is_sensitive: bool = False
+    change: Change = ""
+    digest: bytes = b""
+
+
+class Acknowledgement(msgspec.Struct, frozen=True):
+    """Who closed an item, and when. `person` is empty if the software closed it."""
+
+    person: bytes
+    time_ms: int
+
+
+class Item(msgspec.Struct, frozen=True):
+    """Something that needs the attention of a clinician or a team.
+
+    Attributes:
+        name: Identifies the item among the patient's items.
+        source: The ledger id of the institution that caused the item.
+        clinician: The responsible clinician's ledger id, or empty if the team is responsible.
+        team: The team that takes over. If it is empty, `add` chooses the clinician's first team.
+        is_with_team: Whether the team sees the item although it has a clinician.
+        is_responsible: Whether the institution must act, and is not merely informed.
+        due_ms: When a waiting item opens.
+        changed_ms: When the item last opened, changed or was passed on.
+        version: Grows with each change that a reader must see before acknowledging the item.
+        orderer: The institution whose read of the result makes a waiting item unnecessary.
+        read_after_height: The block from which the ledger is searched for that read.
+        link: The portal's address of the page on which to act, if that is not the chart.
+        patient_name: The name to show if the institution has no Patient resource of its own.
+        audience: Identifies the follower for whom the gateway made the item from new records.
+        is_escalated: Whether all of the institution's clinicians have the critical item.
+    """
+
+    patient: bytes
+    name: str
+    kind: Kind
+    parts: tuple[Part, ...]
+    source: bytes = b""
+    clinician: bytes = b""
+    team: str = ALL_CLINICIANS
+    is_with_team: bool = False
+    is_responsible: bool = False
+    state: State = "open"
+    due_ms: int | None = None
+    changed_ms: int = 0
+    version: int = 1
+    acknowledgement: Acknowledgement | None = None
+    orderer: bytes = b""
+    read_after_height: int = 0
+    link: str = ""
+    patient_name: str = ""
+    audience: str = ""
+    is_escalated: bool = False
+
+    @property
+    def is_critical(self) -> bool:
+        """Whether any part is critical, or was so before it changed."""
+        return any(part.is_critical for part in self.parts)
+
+    @property
+    def position(self) -> int:
+        """The item's place in a list, in which the highest comes first."""
+        if self.acknowledgement is not None:
+            return self.acknowledgement.time_ms
+        return position_of(self.changed_ms, is_critical=self.is_critical)
+
+
+class Team(msgspec.Struct, frozen=True):
+    """Staff who share items. `members` are their ledger ids."""
+
+    name: str
+    members: tuple[bytes, ...]
+
+
+class Check(msgspec.Struct, frozen=True):
+    """New records that the gateway must look at: a bundle, one of the institution's own records, or neither.
+
+    Without either, the gateway only looks for changes to the records in the patient's items. `name` makes it unique.
+    """
+
+    patient: bytes
+    name: str
+    queued_ms: int
+    bundle: bytes = b""
+    record: bytes = b""
+    attempts: int = 0
+
+
+@SCHEMA.after_restore
+def _check_own_records_again(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    put_setting(transaction, "restored_ms", wall_ms())
+    warning = "Inbox items that staff acknowledged after the backup are open again."
+    return [] if has_journal else [warning]
+
+
+def position_of(time_ms: int, *, is_critical: bool) -> int:
+    """Return a number that sorts critical items before others, and newer items before older ones."""
+    return time_ms + (_CRITICAL_POSITION if is_critical else 0)
+
+
+def id_of(transaction: DatabaseTransaction, patient: bytes, name: str) -> bytes:
+    """Return the id of a patient's item. It is the same at every gateway, and after a restore."""
+    return transaction.database.lookup("inbox.item", patient, name)[:ID_BYTES]
+
+
+def add(transaction: DatabaseTransaction, item: Item, now_ms: int) -> bool:
+    """Add an item unless its name exists, and return whether it was added. With `due_ms`, it opens at that time."""
+    if find(transaction, item.patient, item.name) is not None:
+        return False
+    team = item.team or next(iter(teams_of(transaction, item.clinician)), ALL_CLINICIANS)
+    is_with_team = item.is_with_team or absences(transaction).get(item.clinician, 0) > now_ms
+    state: State = "open" if item.due_ms is None else "waiting"
+    save(transaction, replace(item, team=team, is_with_team=is_with_team, state=state, changed_ms=now_ms))
+    return True
+
+
+def reopened(item: Item, now_ms: int) -> Item:
+    """Return an item that must be acknowledged again. A waiting item keeps waiting."""
+    if item.state == "waiting":
+        return item
+    # Further results must not postpone the escalation of an unacknowledged critical one.
+    changed_ms = item.changed_ms if item.state == "open" and item.is_critical else now_ms
+    return replace(
+        item,
+        state="open",
+        acknowledgement=None,
+        changed_ms=changed_ms,
+        version=item.version + 1,
+        is_escalated=item.is_escalated and item.state == "open",
+    )
+
+
+def change(
+    transaction: DatabaseTransaction, patient: bytes, name: str, parts: Sequence[Part], now_ms: int
+) -> None:
+    """Replace an item's parts. If they differ, an acknowledged item opens again."""
+    if (item := find(transaction, patient, name)) is not None and item.parts != tuple(parts):
+        save(transaction, replace(reopened(item, now_ms), parts=tuple(parts)))
+
+
+def set_due(transaction: DatabaseTransaction, patient: bytes, name: str, due_ms: int) -> None:
+    """Hide an item, even a closed one, until a time at which it opens."""
+    if (item := find(transaction, patient, name)) is not None:
+        save(transaction, replace(item, state="waiting", due_ms=due_ms, acknowledgement=None))
+
+
+def close(
+    transaction: DatabaseTransaction, patient: bytes, name: str, now_ms: int, person: bytes = b""
+) -> None:
+    """Close an item, if it exists. Without a `person`, it appears in nobody's list of acknowledged items."""
+    if (item := find(transaction, patient, name)) is not None and item.state != "done":
+        acknowledgement = Acknowledgement(person, now_ms)
+        save(transaction, replace(item, state="done", due_ms=None, acknowledgement=acknowledgement))
+
+
+def save(transaction: DatabaseTransaction, item: Item) -> None:
+    """Store an item as it is, or delete it if it has no parts."""
+    owner, item_id = (
+        transaction.database.patient_ref(item.patient),
+        id_of(transaction, item.patient, item.name),
+    )
+    if not item.parts:
+        transaction.execute(ITEMS.delete().where(ITEMS.c.id == item_id))
+        return
+    if not transaction.admits(ITEMS, owner):
+        return
+    due_ms, is_listed = item.due_ms, True
+    if item.acknowledgement is not None:
+        due_ms, is_listed = item.acknowledgement.time_ms + KEPT_MS, bool(item.acknowledgement.person)
+    elif item.state == "open":
+        # The gateway adds its setting, so that a change of the setting applies to existing items.
+        due_ms = item.changed_ms if item.is_critical and not item.is_escalated else None
+    row = {
+        "id": item_id,
+        "patient": owner,
+        "state": item.state,
+        "clinician": clinician_key(transaction, item.clinician) if item.clinician and is_listed else None,
+        "team": item.team if is_listed and (item.is_with_team or not item.clinician) else None,
+        "position": item.position,
+        "due_ms": due_ms,
+    }
+    transaction.upsert(ITEMS, {**row, "value": transaction.pack(owner, item)})
+
+
+def find(transaction: DatabaseTransaction, patient: bytes, name: str) -> Item | None:
+    """Return a patient's item with a name."""
+    return by_id(transaction, id_of(transaction, patient, name))
+
+
+def by_id(transaction: DatabaseTransaction, item_id: bytes) -> Item | None:
+    """Return the item with an id."""
+    return next(iter(select(transaction, ITEMS.c.id == item_id)), None)
+
+
+def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[Item]:
+    """Return all items of one account."""
+    return select(transaction, ITEMS.c.patient == transaction.database.patient_ref(patient))
+
+
+def select(
+    transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool], limit: int | None = None
+) -> list[Item]:
+    """Return the items whose rows meet the conditions."""
+    values = transaction.execute(sa.select(ITEMS.c.value).where(*conditions).limit(limit)).scalars().all()
+    return [transaction.unpack(value, Item) for value in values]
+
+
+def page(
+    transaction: DatabaseTransaction,
+    state: State,
+    clinician: bytes,
+    team_ids: Collection[str],
+    after: tuple[int, bytes] | None,
+    limit: int,
+) -> list[tuple[bytes, Item]]:
+    """Return the ids and items of a clinician and of some teams that follow a position and an id, highest first."""
+    owners = [ITEMS.c.team == team_id for team_id in team_ids]
+    owners += [ITEMS.c.clinician == clinician_key(transaction, clinician)] if clinician else []
+    query = ITEMS.select().where(ITEMS.c.state == state).order_by(ITEMS.c.position.desc(), ITEMS.c.id.desc())
+    if after is not None:
+        last_key = sa.tuple_(sa.literal(after[0], sa.BigInteger), sa.literal(after[1], sa.LargeBinary))
+        query = query.where(sa.tuple_(ITEMS.c.position, ITEMS.c.id) < last_key)
+    values = {
+        (row.position, row.id): row.value
+        for owner in owners
+        for row in transaction.execute(query.where(owner).limit(limit)).all()
+    }
+    return [(key[1], transaction.unpack(values[key], Item)) for key in sorted(values, reverse=True)[:limit]]
+
+
+def clinician_key(transaction: DatabaseTransaction, clinician: bytes) -> bytes:
+    """Return the value that stands for a clinician in the table of items."""
+    return transaction.database.lookup("inbox.clinician", clinician)
+
+
+def queue_check(transaction: DatabaseTransaction, check: Check, due_ms: int = 0) -> None:
+    """Make the gateway look at new records, in place of any check with the same name."""
+    owner = transaction.database.patient_ref(check.patient)
+    if transaction.admits(CHECKS, owner):
+        row = {"key": _check_key(transaction, check), "patient": owner, "due_ms": due_ms}
+        transaction.upsert(CHECKS, {**row, "value": transaction.pack(owner, check)})
+
+
+def finish_check(transaction: DatabaseTransaction, check: Check) -> None:
+    """Delete a check. Call it in the transaction that stores the check's items."""
+    transaction.execute(CHECKS.delete().where(CHECKS.c.key == _check_key(transaction, check)))
+
+
+def teams(transaction: DatabaseTransaction) -> dict[str, Team]:
+    """Return the named teams by id."""
+    value = _setting(transaction, "teams")
+    return {} if value is None else transaction.unpack(value, dict[str, Team])
+
+
+def teams_of(transaction: DatabaseTransaction, person: bytes) -> list[str]:
+    """Return the ids of a person's named teams."""
+    return sorted(team_id for team_id, team in teams(transaction).items() if person in team.members)
+
+
+def absences(transaction: DatabaseTransaction) -> dict[bytes, int]:
+    """Return the end of each staff member's latest absence."""
+    value = _setting(transaction, "absences")
+    return {} if value is None else transaction.unpack(value, dict[bytes, int])
+
+
+def restored_ms(transaction: DatabaseTransaction) -> int:
+    """Return the time of the latest restore, or 0."""
+    value = _setting(transaction, "restored_ms")
+    return 0 if value is None else transaction.unpack(value, int)
+
+
+def bookmark(transaction: DatabaseTransaction) -> str | None:
+    """Return the position up to which the ledger's events have been queued."""
+    value = _setting(transaction, "bookmark")
+    return None if value is None else transaction.unpack(value, str)
+
+
+def put_setting(
+    transaction: DatabaseTransaction,
+    name: Literal["teams", "absences", "restored_ms", "bookmark"],
+    value: object,
+) -> None:
+    """Replace the value that the function with this name returns."""
+    transaction.upsert(SETTINGS, {"name": name, "value": transaction.pack(None, value)})
+
+
+def erase_copies(
+    transaction: DatabaseTransaction, patient: bytes, is_erased: Callable[[bytes], bool]
+) -> None:
+    """Remove the content of erased records from a patient's items.
+
+    A move erases the misfiled record, and its readers must still learn of that. The gateway therefore decides whether
+    such a part is deleted or shown as withdrawn.
+    """
+    for item in of_patient(transaction, patient):
+        parts = tuple(
+            Part(
+                "",
+                part.record,
+                part.resource_type,
+                is_critical=part.is_critical,
+                is_sensitive=part.is_sensitive,
+                change="withdrawn" if part.change == "withdrawn" else "erased",
+            )
+            if part.record and is_erased(part.record)
+            else part
+            for part in item.parts
+        )
+        if parts != item.parts:
+            parts = parts if item.audience else tuple(part for part in parts if part.change != "erased")
+            save(transaction, replace(item, parts=parts))
+
+
+def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
+    """Yield a patient's items for her export."""
+    for row in transaction.rows_of(ITEMS, patient):
+        yield "items", transaction.unpack(row.value, Item)
+
+
+def _setting(transaction: DatabaseTransaction, name: str) -> bytes | None:
+    return transaction.execute(sa.select(SETTINGS.c.value).where(SETTINGS.c.name == name)).scalar()
+
+
+def _check_key(transaction: DatabaseTransaction, check: Check) -> bytes:
+    return transaction.database.lookup("inbox.check", check.patient, check.name)

@@ -1,0 +1,150 @@
+"""Open the items that have become due, and pass on those that their clinician has not acknowledged or cannot see to."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from consilium.client.events import events_of
+from consilium.client.rpc import Cursor
+from consilium.client.session import Session
+from consilium.contracts.access import access, accounting
+from consilium.database import Database, DatabaseTransaction, inbox
+from consilium.database.inbox import ALL_CLINICIANS, ITEMS, Item
+from consilium.gateway.inbox.roster import Roster
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
+
+BATCH_ITEMS: Final = 200
+
+
+class Deadlines:
+    """The periodic work on stored items. Several gateways may do it at once.
+
+    Args:
+        escalation_ms: How long a critical item may stay unacknowledged before more people get it.
+        was_read: Returns whether the institution that ordered a waiting item's result has read it.
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        roster: Roster,
+        clock_ms: Callable[[], int],
+        escalation_ms: int,
+        was_read: Callable[[Item], Awaitable[bool]],
+    ) -> None:
+        self._database = database
+        self._roster = roster
+        self._clock_ms = clock_ms
+        self._escalation_ms = escalation_ms
+        self._was_read = was_read
+
+    async def run(self) -> None:
+        """Handle every item whose time has come."""
+        while items := await self._database.query(self._due):
+            for item in items:
+                is_needless = item.state == "waiting" and bool(item.orderer) and await self._was_read(item)
+                await self._database.run(self._advance, item, is_needless)
+
+    def _due(self) -> list[Item]:
+        now_ms = self._clock_ms()
+        # The row of an open item has the time from which its escalation counts.
+        is_due = sa.or_(ITEMS.c.state != "open", ITEMS.c.due_ms <= now_ms - self._escalation_ms)
+        with self._database.read() as transaction:
+            return inbox.select(transaction, ITEMS.c.due_ms <= now_ms, is_due, limit=BATCH_ITEMS)
+
+    def _advance(self, item: Item, is_needless: bool) -> None:
+        now_ms = self._clock_ms()
+        with self._database.write() as transaction:
+            if inbox.find(transaction, item.patient, item.name) != item:
+                return
+            if item.state == "done" or is_needless:
+                item = replace(item, parts=())
+            elif item.state == "waiting":
+                item = replace(item, state="open", due_ms=None, changed_ms=now_ms)
+            elif item.clinician and not item.is_with_team:
+                item = replace(item, is_with_team=True, changed_ms=now_ms)
+            else:
+                item = replace(item, team=ALL_CLINICIANS, is_escalated=True)
+            inbox.save(transaction, item)
+
+    async def pass_on(self) -> None:
+        """Give the open items of those who are absent or have left to their teams, and an empty team's to all."""
+        staff_ids, teams, absent_ids = await self._database.query(self._roster.load)
+        present_ids = staff_ids - absent_ids
+        people_by_key, team_ids = await self._database.query(self._owners, present_ids)
+        for key, person in people_by_key.items():
+            if person is None or await self._roster.clinician(person) is None:
+                await self._change_all(
+                    (ITEMS.c.clinician == key) & ITEMS.c.team.is_(None),
+                    lambda item: replace(item, is_with_team=True),
+                )
+                team_ids |= (await self._database.query(self._owners, set()))[1]
+        for team_id in team_ids - {ALL_CLINICIANS}:
+            for member in present_ids.intersection(teams[team_id].members if team_id in teams else ()):
+                if await self._roster.clinician(member) is not None:
+                    break
+            else:
+                await self._change_all(
+                    ITEMS.c.team == team_id, lambda item: replace(item, team=ALL_CLINICIANS)
+                )
+
+    def _owners(self, present_ids: set[bytes]) -> tuple[dict[bytes, bytes | None], set[str]]:
+        """Return the clinicians with open items, each with their id if they are present, and the teams with any."""
+        with self._database.read() as transaction:
+            people_by_key = {inbox.clinician_key(transaction, person): person for person in present_ids}
+            keys = _distinct(transaction, ITEMS.c.clinician)
+            return {key: people_by_key.get(key) for key in keys}, _distinct(transaction, ITEMS.c.team)
+
+    async def _change_all(self, condition: sa.ColumnElement[bool], change: Callable[[Item], Item]) -> None:
+        """Change the open items that meet a condition, which they must not meet afterwards."""
+
+        def matching(limit: int) -> list[Item]:
+            with self._database.read() as transaction:
+                return inbox.select(transaction, ITEMS.c.state == "open", condition, limit=limit)
+
+        def change_some() -> None:
+            with self._database.write() as transaction:
+                for item in matching(BATCH_ITEMS):
+                    inbox.save(transaction, change(item))
+
+        while await self._database.query(matching, 1):
+            await self._database.run(change_some)
+
+
+def _distinct(transaction: DatabaseTransaction, column: sa.Column[Any]) -> set[Any]:
+    """Return a column's values among the open items, with one step through its index for each value."""
+    query = sa.select(column).where(ITEMS.c.state == "open").order_by(column).limit(1)
+    values, value = set(), transaction.execute(query.where(column.is_not(None))).scalar()
+    while value is not None:
+        values.add(value)
+        value = transaction.execute(query.where(column > value)).scalar()
+    return values
+
+
+async def orderer_has_read(institution: Session, item: Item) -> bool:
+    """Return whether the ledger has allowed the orderer's software to read an item's records by their ids.
+
+    If the node cannot say, the answer is no, so that the writer's staff see the result.
+    """
+    unread_ids = {part.record for part in item.parts}
+    try:
+        async for entry in events_of(
+            institution.rpc, (accounting.DECIDED.name,), item.patient, Cursor(item.read_after_height, -1)
+        ):
+            event = entry.event
+            decided = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
+            if decided.institution != item.orderer or not decided.automated:
+                continue
+            operation = access.operation_bytes(event.operation)
+            decision = await institution.state(access.DECISIONS, event.transaction, operation)
+            for verdict in decision.verdicts if decision else ():
+                unread_ids.difference_update(verdict.records or () if verdict.allow else ())
+    except Refused:
+        return False
+    return not unread_ids

@@ -1,0 +1,245 @@
+"""The routes with which staff work through their inbox.
+
+GET  /staff/inbox                        list your items and your teams', with the critical ones first
+GET  /staff/inbox/counts                 count the open ones
+GET  /staff/inbox/ID                     read one item
+POST /staff/inbox/ID/acknowledgement     {"version": N}
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import Annotated, Final, Literal, NamedTuple
+
+import msgspec
+from aiohttp import web
+
+from consilium.appkit import deaths
+from consilium.appkit.policy.operations import OperationClass
+from consilium.appkit.task_feed import PendingWork
+from consilium.database import inbox
+from consilium.database.inbox import Item, Part
+from consilium.formats.fhir.patient_details import name_of
+from consilium.gateway.applications.context import Services
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.inbox.views import ItemView, Named, item_view, position_of_view, work_view
+from consilium.gateway.inbox.visibility import Visibility
+from consilium.gateway.rest.addresses import base_of
+from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.outcomes import HttpError
+from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.staff.routes import ROOT, People, person
+from consilium.gateway.writes.errors import CONFLICT
+from consilium.ledger.errors import Refused
+
+PATH: Final = f"{ROOT}/inbox"
+PAGE_ITEMS_MAX: Final = 100
+SCANNED_ITEMS_MAX: Final = 2_000
+"""A page ends early after this many items, most of which the reader may not see."""
+
+Feeds = Callable[[FhirRequester, str], Awaitable[Sequence[tuple[str, str, PendingWork]]]]
+"""Returns the application, the kind and the description of the work that a requester may see, given the base URL."""
+_Key = tuple[int, bytes]
+
+
+class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of a list. `cursor` is the `next` of the previous page."""
+
+    state: Literal["open", "done"] = "open"
+    owner: Literal["all", "me", "team"] = "all"
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ITEMS_MAX)] = 25
+    cursor: Annotated[str, msgspec.Meta(pattern=r"\A([0-9]{1,18}-[0-9a-f]{32})?\Z")] = ""
+
+
+class Seen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The version of the item that the reader has seen."""
+
+    version: int
+
+
+class _Row(NamedTuple):
+    id: bytes
+    item: Item
+    parts: list[Part]
+
+
+class InboxRoutes:
+    """Handles the routes."""
+
+    def __init__(
+        self, services: Services, tokens: TokenResolver, visibility: Visibility, staff: People, feeds: Feeds
+    ) -> None:
+        self._services = services
+        self._database = services.database
+        self._tokens = tokens
+        self._visibility = visibility
+        self._staff = staff
+        self._feeds = feeds
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes."""
+        item_path = f"{PATH}/{{item:[0-9a-f]{{32}}}}"
+        return [
+            web.get(PATH, self._list),
+            web.get(f"{PATH}/counts", self._count),
+            web.get(item_path, self._read),
+            web.post(f"{item_path}/acknowledgement", self._acknowledge),
+        ]
+
+    async def _list(self, request: web.Request) -> web.Response:
+        requester = await person(request, self._tokens)
+        try:
+            query = msgspec.convert(dict(request.query), Query, strict=False)
+        except msgspec.ValidationError as error:
+            raise Refused("gateway.bad_request", str(error)) from None
+        position, _, last_id = query.cursor.partition("-")
+        after = (int(position), bytes.fromhex(last_id)) if query.cursor else None
+        rows, scan_end = await self._scan(requester, query, after)
+        keys: list[_Key] = [(row.item.position, row.id) for row in rows]
+        views_by_key = dict(zip(keys, await self._views(rows), strict=True))
+        if query.state == "open" and query.owner != "me":
+            for view in await self._work(request, requester):
+                key = (position_of_view(view), self._database.lookup("inbox.work", view.id)[: inbox.ID_BYTES])
+                if (after is None or key < after) and (scan_end is None or key > scan_end):
+                    views_by_key[key] = view
+        keys = sorted(views_by_key, reverse=True)
+        end = keys[query.limit - 1] if len(keys) > query.limit else scan_end
+        views = await self._disclose(requester, [views_by_key[key] for key in keys[: query.limit]], "inbox")
+        return private_json_response({"items": views, "next": end and f"{end[0]}-{end[1].hex()}"})
+
+    async def _count(self, request: web.Request) -> web.Response:
+        requester = await person(request, self._tokens)
+        rows, scan_end = await self._scan(requester, Query(limit=PAGE_ITEMS_MAX), None, is_count=True)
+        views = [
+            *(item_view(row.id, row.item, row.parts, {}, "") for row in rows[:PAGE_ITEMS_MAX]),
+            *await self._work(request, requester),
+        ]
+        return private_json_response(
+            {
+                "open": len(views),
+                "critical": sum(view.is_critical for view in views),
+                "kinds": Counter(view.kind for view in views),
+                "has_more": len(rows) > PAGE_ITEMS_MAX or scan_end is not None,
+            }
+        )
+
+    async def _read(self, request: web.Request) -> web.Response:
+        requester = await person(request, self._tokens)
+        views = await self._views([await self._require(request, requester)])
+        return private_json_response((await self._disclose(requester, views, "inbox"))[0])
+
+    async def _acknowledge(self, request: web.Request) -> web.Response:
+        requester = await person(request, self._tokens)
+        seen, row = await read_value(request, Seen), await self._require(request, requester)
+        request_facts.report(patients=[row.item.patient], records=[part.record for part in row.parts])
+        item = await self._database.run(self._close, row.item, seen.version, requester.session.identity)
+        views = await self._views([row._replace(item=item)])
+        return private_json_response((await self._disclose(requester, views, "acknowledgement"))[0])
+
+    def _close(self, shown: Item, seen_version: int, reader: bytes) -> Item:
+        with self._database.write() as transaction:
+            item = inbox.find(transaction, shown.patient, shown.name)
+            if item is None or not item.version == shown.version == seen_version:
+                raise HttpError("gateway.stale", "the item has changed; read it again", CONFLICT)
+            inbox.close(transaction, item.patient, item.name, self._services.session.clock_ms, reader)
+            return inbox.find(transaction, item.patient, item.name) or item
+
+    async def _require(self, request: web.Request, requester: FhirRequester) -> _Row:
+        """Return the item that a request names. One that the requester may not see looks like an unknown one."""
+        item_id = bytes.fromhex(request.match_info["item"])
+
+        def find() -> Item | None:
+            with self._database.read() as transaction:
+                item = inbox.by_id(transaction, item_id)
+            if item is None or item.state == "waiting":
+                return None
+            is_shared = (item.is_with_team or not item.clinician) and item.team in self._team_ids(requester)
+            return item if is_shared or item.clinician == requester.session.identity else None
+
+        item = await self._database.query(find)
+        if item is None or not (parts := (await self._visibility.parts_of(requester, [item]))[0]):
+            raise Refused("gateway.not_found", "your inbox has no such item")
+        return _Row(item_id, item, parts)
+
+    async def _scan(
+        self, requester: FhirRequester, query: Query, after: _Key | None, *, is_count: bool = False
+    ) -> tuple[list[_Row], _Key | None]:
+        """Return more visible items than the limit, if there are so many. If the search gave up, also say where."""
+        reader, rows = requester.session.identity, list[_Row]()
+
+        def load(after: _Key | None) -> list[tuple[bytes, Item]]:
+            clinician = b"" if query.owner == "team" else reader
+            team_ids = [] if query.owner == "me" else self._team_ids(requester)
+            with self._database.read() as transaction:
+                return inbox.page(transaction, query.state, clinician, team_ids, after, query.limit + 1)
+
+        for _ in range(0, SCANNED_ITEMS_MAX, query.limit + 1):
+            stored = await self._database.query(load, after)
+            items = [item for _, item in stored]
+            visible_parts = await self._visibility.parts_of(requester, items, is_count=is_count)
+            loaded_rows = [_Row(*entry, parts) for entry, parts in zip(stored, visible_parts, strict=True)]
+            rows += [row for row in loaded_rows if row.parts]
+            # A colleague may be allowed what the patient has since denied to the item's clinician.
+            if hidden_items := [
+                row.item
+                for row in loaded_rows
+                if not (row.parts or row.item.is_with_team) and row.item.clinician == reader
+            ]:
+                await self._database.run(self._share, hidden_items)
+            if len(rows) > query.limit or len(stored) <= query.limit:
+                return rows, None
+            after = (items[-1].position, stored[-1][0])
+        return rows, after
+
+    def _share(self, items: Sequence[Item]) -> None:
+        with self._database.write() as transaction:
+            for shown in items:
+                if (item := inbox.find(transaction, shown.patient, shown.name)) is not None:
+                    inbox.save(transaction, msgspec.structs.replace(item, is_with_team=True))
+
+    def _team_ids(self, requester: FhirRequester) -> list[str]:
+        with self._database.read() as transaction:
+            team_ids = inbox.teams_of(transaction, requester.session.identity)
+        return [*team_ids, inbox.ALL_CLINICIANS] if is_clinician(requester) else team_ids
+
+    async def _work(self, request: web.Request, requester: FhirRequester) -> list[ItemView]:
+        return [work_view(*entry) for entry in await self._feeds(requester, base_of(request))]
+
+    async def _views(self, rows: Sequence[_Row]) -> list[ItemView]:
+        def describe() -> list[ItemView]:
+            names = {**self._services.names, **dict(self._staff())}
+            with self._database.read() as transaction:
+                team_names = {team_id: team.name for team_id, team in inbox.teams(transaction).items()}
+            return [item_view(*row, names, team_names.get(row.item.team, "")) for row in rows]
+
+        return await self._database.query(describe) if rows else []
+
+    async def _disclose(
+        self, requester: FhirRequester, views: Sequence[ItemView], source: str
+    ) -> list[ItemView]:
+        """Add the patients' names and deaths, and report the read to their logs."""
+        patients = sorted({bytes.fromhex(view.patient.id) for view in views})
+        request_facts.report_access(source=source, read=patients)
+        if not patients:
+            return []
+        charts = await self._services.directory.demographics(
+            replace(requester, scopes=UnrestrictedScopes()), patients, current_only=True
+        )
+        names = {chart.patient.hex(): name_of(entry.resource) for chart in charts for entry in chart}
+        stages = await deaths.stages(self._services.session, self._database, patients)
+        return [
+            msgspec.structs.replace(
+                view,
+                patient=Named(view.patient.id, names.get(view.patient.id) or view.patient.name),
+                death=stages.get(bytes.fromhex(view.patient.id)),
+            )
+            for view in views
+        ]
+
+
+def is_clinician(requester: FhirRequester) -> bool:
+    """Return whether a person's roles let them take over a patient, which makes them a member of the default team."""
+    return requester.access.allows(OperationClass.HANDOVER) and requester.access.allows(OperationClass.READ)

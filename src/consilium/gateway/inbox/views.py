@@ -1,0 +1,112 @@
+"""The JSON of the inbox's items."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from consilium.appkit.task_feed import PendingWork
+from consilium.database.inbox import Item, Part, position_of
+
+
+class PartView(msgspec.Struct, frozen=True):
+    """One record of an item. `record` is the ledger id of its newest known version."""
+
+    title: str
+    record: str
+    type: str
+    value: str
+    flag: str
+    time_ms: int
+    end_ms: int
+    is_critical: bool
+    change: str
+
+
+class Named(msgspec.Struct, frozen=True):
+    """A patient, a staff member, a team or an institution. The name is empty if it is unknown."""
+
+    id: str
+    name: str
+
+
+class ItemView(msgspec.Struct, frozen=True, kw_only=True):
+    """An item as one reader may see it. An item with an `application` is closed on that application's page."""
+
+    id: str
+    kind: str
+    patient: Named
+    parts: list[PartView]
+    is_critical: bool
+    is_responsible: bool
+    changed_ms: int
+    version: int = 0
+    source: Named | None = None
+    clinician: Named | None = None
+    team: Named | None = None
+    acknowledged_by: Named | None = None
+    acknowledged_ms: int | None = None
+    application: str = ""
+    link: str = ""
+    death: str | None = None
+
+
+def item_view(
+    item_id: bytes, item: Item, parts: Sequence[Part], names: Mapping[bytes, str], team_name: str
+) -> ItemView:
+    """Describe an item with the parts that the reader may see. `names` has those of staff and institutions."""
+
+    def named(ledger_id: bytes) -> Named | None:
+        return Named(ledger_id.hex(), names.get(ledger_id, "")) if ledger_id else None
+
+    is_corrected = item.kind == "result" and any(part.change == "corrected" for part in parts)
+    return ItemView(
+        id=item_id.hex(),
+        kind="corrected-result" if is_corrected else item.kind,
+        patient=Named(item.patient.hex(), item.patient_name),
+        parts=[
+            PartView(
+                part.title,
+                part.record.hex(),
+                part.resource_type,
+                part.value,
+                part.flag,
+                part.time_ms,
+                part.end_ms,
+                part.is_critical,
+                part.change,
+            )
+            for part in sorted(parts, key=lambda part: (not part.is_critical, not part.change, -part.time_ms))
+        ],
+        is_critical=any(part.is_critical for part in parts),
+        is_responsible=item.is_responsible,
+        changed_ms=item.changed_ms,
+        version=item.version,
+        source=named(item.source),
+        clinician=named(item.clinician),
+        team=Named(item.team, team_name) if item.is_with_team or not item.clinician else None,
+        acknowledged_by=named(item.acknowledgement.person) if item.acknowledgement else None,
+        acknowledged_ms=item.acknowledgement.time_ms if item.acknowledgement else None,
+        link=item.link,
+    )
+
+
+def work_view(application: str, kind: str, work: PendingWork) -> ItemView:
+    """Describe an application's task or message."""
+    return ItemView(
+        id=f"{application}-{work.id}",
+        kind=kind,
+        patient=Named(work.patient.hex(), ""),
+        parts=[PartView(work.title, "", "", "", "", work.time_ms, 0, work.is_critical, "")],
+        is_critical=work.is_critical,
+        is_responsible=True,
+        changed_ms=work.time_ms,
+        application=application,
+        link=work.link,
+    )
+
+
+def position_of_view(view: ItemView) -> int:
+    """Return the place of an application's item among the stored ones."""
+    return position_of(view.changed_ms, is_critical=view.is_critical)

@@ -1,0 +1,58 @@
+"""Assemble the parts of the inbox for the gateway."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from consilium.client.rpc import RpcClient
+from consilium.database import following, inbox
+from consilium.gateway.applications.context import Services
+from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.charts.records import ChartReader
+from consilium.gateway.inbox.deadlines import Deadlines, orderer_has_read
+from consilium.gateway.inbox.roster import Roster
+from consilium.gateway.inbox.routes import Feeds, InboxRoutes
+from consilium.gateway.inbox.team_routes import TeamRoutes
+from consilium.gateway.inbox.visibility import Visibility
+from consilium.gateway.shared.upkeep import upkeep
+from consilium.gateway.smart.wiring import Smart
+
+DEADLINES_INTERVAL_S: Final = 5.0
+ROSTER_INTERVAL_S: Final = 30.0
+
+
+class Inbox:
+    """The routes and the background jobs of the inbox. The constructor blocks."""
+
+    def __init__(
+        self,
+        services: Services,
+        smart: Smart,
+        custodians: Sequence[RpcClient],
+        feeds: Feeds,
+        trail: AuditTrail | None,
+        escalation_minutes: int,
+    ) -> None:
+        session, database, staff = services.session, services.database, smart.staff.everybody
+        database.prepare(following.SCHEMA)
+        database.prepare(inbox.SCHEMA)
+        escalation_ms = escalation_minutes * 60_000
+        reader = ChartReader(custodians, lambda: session.clock_ms)
+        roster = Roster(session, database, services.gate, staff, smart.session_keys.session)
+        self._deadlines = Deadlines(
+            database, roster, lambda: session.clock_ms, escalation_ms, partial(orderer_has_read, session)
+        )
+        visibility = Visibility(session, services.gate, reader)
+        self.routes = [
+            *InboxRoutes(services, smart.at_portal, visibility, staff, feeds).routes(),
+            *TeamRoutes(services, smart.at_portal, staff, self._deadlines.pass_on).routes(),
+        ]
+
+    async def run(self) -> None:
+        """Turn new records into items, and watch their deadlines, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(upkeep(DEADLINES_INTERVAL_S, self._deadlines.run))
+            group.create_task(upkeep(ROSTER_INTERVAL_S, self._deadlines.pass_on))
