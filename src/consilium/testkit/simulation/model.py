@@ -215,9 +215,12 @@ class Model:
         return None if abs(deadline_ms - self.now_ms()) < CLOCK_MARGIN_MS else self.now_ms() < deadline_ms
 
     def is_dead(self, name: str) -> Answer:
-        """Return whether a person's death has taken effect."""
+        """Return whether a person's death has taken effect. A merged account's death counts at only one hospital."""
         person = self.people[name]
-        return all_of(person.death_attested.holds, negate(self.is_before(person.death_ms)))
+        accounts = {account for merge in self.merges for account in self.merged_with(name, merge.hospital)}
+        has_merged_death = any(self.people[account].death_attested.holds is not False for account in accounts)
+        has_own_death = all_of(person.death_attested.holds, negate(self.is_before(person.death_ms)))
+        return any_of((has_own_death, None if has_merged_death else False))
 
     def is_active(self, name: str) -> bool:
         """Return whether a person is known, and is certainly neither dead nor erased nor suspended."""

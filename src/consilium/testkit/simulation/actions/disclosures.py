@@ -43,9 +43,10 @@ async def check_log(world: World, patient: str) -> None:
 def _shows(world: World, opening: openings.Opening, disclosure: Disclosure) -> bool:
     """Return whether an entry reports a disclosure. For a read in an application, it must name that application."""
     application = APPLICATION_ROUTE.search(disclosure.route)
+    is_lookup = opening.outcome == "lookup" and disclosure.route.endswith("/staff/patients/_search")
     return (
         opening.reader == world.identity(disclosure.reader)
-        and opening.outcome in ("read", "allowed")
+        and (opening.outcome in ("read", "allowed") or is_lookup)
         and opening.start_ms - MARGIN_MS <= disclosure.time_ms <= opening.end_ms + MARGIN_MS
         and (application is None or application[1] in opening.read)
     )
