@@ -26,6 +26,7 @@ from consilium.testkit.shared_cluster import open_chart
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.portal.at_work import NO_PASSWORD, lock, log_in
 from tests.portal.picker import pick_patient
+from tests.portal.records_fixtures import saved
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 from tests.unit.formats.decision_support.examples import allergy
 from tests.unit.gateway.writes.desk import person
@@ -176,4 +177,10 @@ async def test_staff_merge_two_patients_and_undo_it(
         await expect(page.get_by_text(retired)).to_be_visible()
         await expect(page.get_by_role("heading", name="Link your accounts")).to_be_visible()
         await visitor.look("merged")
+        await page.evaluate("location.hash = '#/download'")
+        await saved(visitor, "Save the complete export")
+        await page.get_by_text("1 linked account").wait_for()
+        await page.evaluate("location.hash = '#/erase'")
+        await page.get_by_role("button", name="Erase everything").click()
+        await page.locator(".linked-accounts").get_by_text(retired).wait_for()
         STOPPED_ENDPOINTS.add(origin)
