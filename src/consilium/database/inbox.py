@@ -84,6 +84,7 @@ class Part(msgspec.Struct, frozen=True):
         flag: The sender's interpretation code, such as `HH`.
         change: What has happened since the first notice. `outdated` means that a newer version was not read.
         digest: A hash of the clinical content, which a repair or a reclassification does not change.
+        title_record: The earlier version whose title a withdrawn part keeps until that version is erased.
     """
 
     title: str
@@ -97,6 +98,7 @@ class Part(msgspec.Struct, frozen=True):
     is_sensitive: bool = False
     change: Change = ""
     digest: bytes = b""
+    title_record: bytes = b""
 
 
 class Acknowledgement(msgspec.Struct, frozen=True):
@@ -120,7 +122,7 @@ class Item(msgspec.Struct, frozen=True):
         changed_ms: When the item last opened, changed or was passed on.
         version: Grows with each change that a reader must see before acknowledging the item.
         orderer: The institution whose read of the result makes a waiting item unnecessary.
-        read_after_height: The block from which the ledger is searched for that read.
+        anchored_ms: When the item's first record reached the ledger.
         link: The portal's address of the page on which to act, if that is not the chart.
         patient_name: The name to show if the institution has no Patient resource of its own.
         audience: Identifies the follower for whom the gateway made the item from new records.
@@ -142,7 +144,7 @@ class Item(msgspec.Struct, frozen=True):
     version: int = 1
     acknowledgement: Acknowledgement | None = None
     orderer: bytes = b""
-    read_after_height: int = 0
+    anchored_ms: int = 0
     link: str = ""
     patient_name: str = ""
     audience: str = ""
@@ -172,6 +174,7 @@ class Check(msgspec.Struct, frozen=True):
     """New records that the gateway must look at: a bundle, one of the institution's own records, or neither.
 
     Without either, the gateway only looks for changes to the records in the patient's items. `name` makes it unique.
+    With `asks_access`, the record is a sensitive order, and the gateway asks the patient for access to its result.
     """
 
     patient: bytes
@@ -179,6 +182,7 @@ class Check(msgspec.Struct, frozen=True):
     queued_ms: int
     bundle: bytes = b""
     record: bytes = b""
+    asks_access: bool = False
     attempts: int = 0
 
 
@@ -203,11 +207,16 @@ def add(transaction: DatabaseTransaction, item: Item, now_ms: int) -> bool:
     """Add an item unless its name exists, and return whether it was added. With `due_ms`, it opens at that time."""
     if find(transaction, item.patient, item.name) is not None:
         return False
+    save(transaction, assigned(transaction, item, now_ms))
+    return True
+
+
+def assigned(transaction: DatabaseTransaction, item: Item, now_ms: int) -> Item:
+    """Return a new item with its team and its state. The team has it at once if the clinician is absent."""
     team = item.team or next(iter(teams_of(transaction, item.clinician)), ALL_CLINICIANS)
     is_with_team = item.is_with_team or absences(transaction).get(item.clinician, 0) > now_ms
     state: State = "open" if item.due_ms is None else "waiting"
-    save(transaction, replace(item, team=team, is_with_team=is_with_team, state=state, changed_ms=now_ms))
-    return True
+    return replace(item, team=team, is_with_team=is_with_team, state=state, changed_ms=now_ms)
 
 
 def reopened(item: Item, now_ms: int) -> Item:
@@ -398,7 +407,7 @@ def erase_copies(
                 is_sensitive=part.is_sensitive,
                 change="withdrawn" if part.change == "withdrawn" else "erased",
             )
-            if part.record and is_erased(part.record)
+            if any(map(is_erased, filter(None, (part.record, part.title_record))))
             else part
             for part in item.parts
         )

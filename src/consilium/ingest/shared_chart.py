@@ -41,4 +41,5 @@ async def leased_chart(
                 *(fingerprint for _, fingerprint in fingerprinted_lines),
             ]
             for versions in map(care_events.followed_versions, written):
-                await asyncio.to_thread(journal.note_care, patient, versions, b"", session.clock_ms)
+                named_versions = await care_events.with_names(session, versions)
+                await asyncio.to_thread(journal.note_care, patient, named_versions, b"", session.clock_ms)

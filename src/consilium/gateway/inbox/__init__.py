@@ -1,6 +1,7 @@
 """The clinicians' inbox.
 
-`collector` queues a check for each ledger event about a followed patient. `checker` reads the new records, `notices`
-describes them, and `delivery` turns them into items. `deadlines` passes on what nobody has acknowledged. `routes`
-serves the items that `visibility` allows, and `team_routes` changes followers, teams and absences.
+`collector` queues a check for each ledger event about a followed patient. `checker` runs it: `reader` reads the new
+records as the clinician whom `roster` chooses, `notices` describes them, and `delivery` turns them into items.
+`deadlines` passes on what nobody has acknowledged. `routes` serves the items that `visibility` allows, and
+`team_routes` changes followers, teams and absences.
 """

@@ -9,7 +9,6 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.client.events import events_of
-from consilium.client.rpc import Cursor
 from consilium.client.session import Session
 from consilium.contracts.access import access, accounting
 from consilium.database import Database, DatabaseTransaction, inbox
@@ -134,12 +133,14 @@ async def orderer_has_read(institution: Session, item: Item) -> bool:
     """
     unread_ids = {part.record for part in item.parts}
     try:
-        async for entry in events_of(
-            institution.rpc, (accounting.DECIDED.name,), item.patient, Cursor(item.read_after_height, -1)
-        ):
+        async for entry in events_of(institution.rpc, (accounting.DECIDED.name,), item.patient):
             event = entry.event
             decided = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-            if decided.institution != item.orderer or not decided.automated:
+            if (
+                event.time_ms < item.anchored_ms
+                or decided.institution != item.orderer
+                or not decided.automated
+            ):
                 continue
             operation = access.operation_bytes(event.operation)
             decision = await institution.state(access.DECISIONS, event.transaction, operation)

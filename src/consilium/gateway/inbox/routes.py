@@ -186,7 +186,9 @@ class InboxRoutes:
             if hidden_items := [
                 row.item
                 for row in loaded_rows
-                if not (row.parts or row.item.is_with_team) and row.item.clinician == reader
+                if query.state == "open"
+                and not (row.parts or row.item.is_with_team)
+                and row.item.clinician == reader
             ]:
                 await self._database.run(self._share, hidden_items)
             if len(rows) > query.limit or len(stored) <= query.limit:

@@ -11,14 +11,19 @@ from consilium.client.rpc import RpcClient
 from consilium.database import following, inbox
 from consilium.gateway.applications.context import Services
 from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.charts.records import ChartReader
+from consilium.gateway.inbox.checker import Checker
+from consilium.gateway.inbox.collector import Collector
 from consilium.gateway.inbox.deadlines import Deadlines, orderer_has_read
+from consilium.gateway.inbox.reader import NoticeReader
 from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.inbox.routes import Feeds, InboxRoutes
 from consilium.gateway.inbox.team_routes import TeamRoutes
 from consilium.gateway.inbox.visibility import Visibility
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.wiring import Smart
+from consilium.gateway.subscriptions.event_collector import RECONNECT_DELAY_S
 
 DEADLINES_INTERVAL_S: Final = 5.0
 ROSTER_INTERVAL_S: Final = 30.0
@@ -45,6 +50,18 @@ class Inbox:
         self._deadlines = Deadlines(
             database, roster, lambda: session.clock_ms, escalation_ms, partial(orderer_has_read, session)
         )
+        notice_reader = NoticeReader(
+            session,
+            database,
+            services.gate,
+            roster,
+            LedgerAccessPredictor(session.rpc),
+            reader,
+            trail,
+            escalation_ms,
+        )
+        self._checker = Checker(database, notice_reader, lambda: session.clock_ms)
+        self._collector = Collector(session, database, services.gate, self._checker.wake)
         visibility = Visibility(session, services.gate, reader)
         self.routes = [
             *InboxRoutes(services, smart.at_portal, visibility, staff, feeds).routes(),
@@ -54,5 +71,7 @@ class Inbox:
     async def run(self) -> None:
         """Turn new records into items, and watch their deadlines, until cancelled."""
         async with asyncio.TaskGroup() as group:
+            group.create_task(upkeep(RECONNECT_DELAY_S, self._collector.follow, wait_first=False))
+            group.create_task(self._checker.run())
             group.create_task(upkeep(DEADLINES_INTERVAL_S, self._deadlines.run))
             group.create_task(upkeep(ROSTER_INTERVAL_S, self._deadlines.pass_on))

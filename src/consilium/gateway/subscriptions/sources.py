@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
-from consilium.formats.fhir.values import parts, text
+from consilium.formats.fhir.orders import belongs_to_order, order_numbers_of
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.prediction import AccessPredictor
 from consilium.gateway.consent.accounting import FRESH_S, AccountingCache
@@ -180,36 +180,13 @@ class Results(Records):
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
         orders = [order for order in chart.of_types(["ServiceRequest"]) if order.author == institution]
         order_references = {f"{order.type}/{order.id}" for order in orders}
-        order_numbers = {
-            order_number for order in orders for order_number in _identifier_pairs(order.resource)
-        }
-        order_numbers |= {
-            ("", value) for _, value in order_numbers
-        }  # HL7 v2 identifies an order by its number alone.
+        order_numbers = {number for order in orders for number in order_numbers_of(order.resource)}
         return [
             (entry, entry.record)
             for entry in entries
             if entry.type in topics.RESULT.types
-            and _belongs_to_order(entry.resource, order_references, order_numbers)
+            and belongs_to_order(entry.resource, order_references, order_numbers)
         ]
-
-
-def _belongs_to_order(
-    result: Mapping[str, Any], order_references: set[str], order_numbers: set[tuple[str, str]]
-) -> bool:
-    based_on = parts(result.get("basedOn"))
-    return any(text(reference.get("reference")) in order_references for reference in based_on) or any(
-        order_numbers & _identifier_pairs(element) for element in (result, *based_on)
-    )
-
-
-def _identifier_pairs(element: Mapping[str, Any]) -> set[tuple[str, str]]:
-    """Return the system and value of each identifier of a resource or reference."""
-    pairs = {
-        (text(identifier.get("system")), text(identifier.get("value")))
-        for identifier in parts(element.get("identifier"))
-    }
-    return {(system, value) for system, value in pairs if value}
 
 
 class AccessLogSource:

@@ -50,9 +50,10 @@ _RECORD_CHANGE_EVENTS: Final = (
     writing.CONFIRMED_BY.name,
 )
 """The events that can supersede or remove records of the patient who is their first subject."""
+RECORD_KINDS: Final = (records.COMPLETED.name, *_RECORD_CHANGE_EVENTS)
+"""The events that add, supersede or remove records."""
 KINDS: Final = (
-    records.COMPLETED.name,
-    *_RECORD_CHANGE_EVENTS,
+    *RECORD_KINDS,
     accounting.DECIDED.name,
     accounting.OPENED.name,
 )

@@ -1,4 +1,4 @@
-"""Derive care relationships and deaths from the records that an import writes, whatever their route.
+"""Derive care relationships, following and deaths from the records that an import writes, whatever their route.
 
 For example, an ADT^A01 becomes an Encounter in progress, which starts a relationship, and the ADT^A11 that cancels it
 ends the relationship. Duplicates and outdated versions never arrive here, because the import has dropped them.
@@ -6,19 +6,21 @@ ends the relationship. Duplicates and outdated versions never arrive here, becau
 
 from __future__ import annotations
 
-import re
+import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc.disclosure_log import CareKind
-from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.database import DatabaseTransaction, care_plans, care_relationships, recorded_deaths
 from consilium.database.care_relationships import Care
 from consilium.formats import strict
+from consilium.formats.fhir.orders import is_referral
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.fhir.values import parts, text
+from consilium.ingest.matching import following_events
 from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage, parse
 from consilium.ingest.validation.periods import interval, moment
@@ -37,11 +39,8 @@ _ACTIVE_STATUSES: Final = {
 }
 _FINISHED_STATUSES: Final = ("finished", "fulfilled", "completed", "stopped")
 CARE_TYPES: Final = frozenset(_ACTIVE_STATUSES)
-_FOLLOWED_TYPES: Final = CARE_TYPES | {"Patient"}
-_INPATIENT_CLASSES: Final = ("IMP", "ACUTE", "NONAC", "OBSENC", "SS")
-_REFERRAL_CODES: Final = ("3457005", "103696004", "306206005", "44383000")
-"""The SNOMED CT codes of a referral, of one to a specialist or to a service, and of one for a consultation."""
-_PRACTITIONER: Final = re.compile(r"(?:Practitioner/)?([0-9a-f]{32})")
+_FOLLOWED_TYPES: Final = CARE_TYPES | {"CarePlan", "Patient"}
+INPATIENT_CLASSES: Final = ("IMP", "ACUTE", "NONAC", "OBSENC", "SS")
 
 
 class Version(NamedTuple):
@@ -50,10 +49,12 @@ class Version(NamedTuple):
     fingerprint: RecordFingerprint
     earlier: Sequence[RecordFingerprint]
     payload: Payload | None
+    names: following_events.Names = following_events.Names()
+    """Whom the record names as responsible. `with_names` sets it."""
 
 
 def followed_versions(changes: DeduplicationResult) -> list[Version]:
-    """Return the changes that can affect a care relationship or a recorded death."""
+    """Return the changes that can affect a care relationship, a follower, the inbox or a recorded death."""
     withdrawn = {fingerprint.record: fingerprint for fingerprint in changes.withdrawn}
     written = [
         (fingerprint, payload)
@@ -63,8 +64,15 @@ def followed_versions(changes: DeduplicationResult) -> list[Version]:
     return [
         Version(fingerprint, changes.history.get(fingerprint.record, ()), payload)
         for fingerprint, payload in (*written, *((fingerprint, None) for fingerprint in withdrawn.values()))
-        if fingerprint.kind in _FOLLOWED_TYPES
+        if fingerprint.kind in _FOLLOWED_TYPES or following_events.may_be_critical(fingerprint.kind, payload)
     ]
+
+
+async def with_names(session: Session, versions: Sequence[Version]) -> list[Version]:
+    """Add whom the ledger knows each record's responsible person to be. Raises Refused `rpc.*`."""
+    resources = await asyncio.to_thread(lambda: list(map(_resource_of, versions)))
+    names = await following_events.names_in(session, resources)
+    return [version._replace(names=named) for version, named in zip(versions, names, strict=True)]
 
 
 def note(
@@ -83,8 +91,9 @@ def note(
     for version in versions:
         if version.fingerprint.kind == "Patient":
             _note_death(transaction, patient, version, now_ms, is_new_chart=is_new_chart)
-        else:
+        elif version.fingerprint.kind in CARE_TYPES:
             _note_care(transaction, patient, version, creator, now_ms)
+        _note_following(transaction, patient, version, creator, now_ms)
 
 
 def care_of(resource: Resource, reported_ms: int | None, creator: bytes = b"") -> Care | None:
@@ -104,7 +113,7 @@ def care_of(resource: Resource, reported_ms: int | None, creator: bytes = b"") -
         start_ms = reported_ms
     if is_order and is_finished:
         end_ms = None  # The stated end is the planned one.
-    creators = {creator, *_requesters(resource)} - {b""}
+    creators = {creator, *following_events.responsible_ids(resource)} - {b""}
     return Care(_kind(resource), start_ms, end_ms, is_finished, tuple(sorted(creators)))
 
 
@@ -137,6 +146,42 @@ def _note_care(
         care_relationships.link_record(
             transaction, patient, name, fingerprint.record, is_sensitive=is_sensitive
         )
+
+
+def _note_following(
+    transaction: DatabaseTransaction, patient: bytes, version: Version, creator: bytes, now_ms: int
+) -> None:
+    fingerprint, payload = version.fingerprint, version.payload
+    if fingerprint.kind in CARE_TYPES - {"ServiceRequest"}:
+        return
+    first, resource = version.earlier[0] if version.earlier else fingerprint, _resource_of(version)
+    record = following_events.OwnRecord(
+        patient,
+        (first.key or first.name).hex(),
+        (*(earlier.record for earlier in version.earlier if earlier.record), fingerprint.record),
+        resource,
+        payload is not None and set(payload.classes) != {GENERAL},
+        version.names,
+        creator,
+        tuple(
+            filter(None, (fingerprint.reference, "id" in resource and f"{fingerprint.kind}/{resource['id']}"))
+        ),
+    )
+    if fingerprint.kind == "Patient":
+        following_events.note_patient(transaction, record, now_ms)
+    elif fingerprint.kind == "CarePlan":
+        following_events.note_plan(transaction, record, now_ms)
+    elif fingerprint.kind != "ServiceRequest":
+        following_events.note_result(transaction, record, now_ms)
+    elif resource.get("status") != "unknown":
+        reported_ms = fingerprint.sent_ms or (now_ms if creator else None)
+        following_events.note_order(
+            transaction, record, care_of(resource, reported_ms) if resource else None, now_ms
+        )
+
+
+def _resource_of(version: Version) -> Resource:
+    return {} if version.payload is None else parse(version.payload.raw)
 
 
 def _note_death(
@@ -176,10 +221,8 @@ def _kind(resource: Resource) -> CareKind:
     if resource["resourceType"] == "Appointment" or resource["status"] == "planned":
         return "booking"
     if resource["resourceType"] == "Encounter":
-        return "admission" if resource.get("class", {}).get("code") in _INPATIENT_CLASSES else "visit"
-    concepts = parts([*parts(resource.get("category")), resource.get("code")])
-    codes = (coding.get("code") for concept in concepts for coding in parts(concept.get("coding")))
-    return "referral" if any(code in _REFERRAL_CODES for code in codes) else "order"
+        return "admission" if resource.get("class", {}).get("code") in INPATIENT_CLASSES else "visit"
+    return "referral" if is_referral(resource) else "order"
 
 
 def _times(resource: Resource) -> Iterator[tuple[int | None, int | None]]:
@@ -203,13 +246,3 @@ def _times(resource: Resource) -> Iterator[tuple[int | None, int | None]]:
                 yield authored_ms, interval(period, zone).end_ms
         except (ValueError, OverflowError):
             continue
-
-
-def _requesters(resource: Resource) -> Iterator[bytes]:
-    """Yield the ledger id of an order's author, if the order states it. An EHR's order is still its author's own."""
-    requester = resource.get("requester", {})
-    identifier = requester.get("identifier", {})
-    identifier_value = identifier.get("value") if identifier.get("system") == IDENTITY_SYSTEM else ""
-    for name in (requester.get("reference"), identifier_value):
-        if match := _PRACTITIONER.fullmatch(text(name)):
-            yield bytes.fromhex(match[1])

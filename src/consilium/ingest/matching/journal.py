@@ -18,6 +18,8 @@ from consilium.database import (
     care_plans,
     care_relationships,
     filings,
+    following,
+    inbox,
     recorded_deaths,
     staff_merges,
 )
@@ -144,6 +146,8 @@ class IntakeJournal:
                 filings.SCHEMA,
                 care_plans.SCHEMA,
                 care_relationships.SCHEMA,
+                following.SCHEMA,
+                inbox.SCHEMA,
                 recorded_deaths.SCHEMA,
                 staff_merges.SCHEMA,
             ):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Sequence
+from typing import Final
 
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.operations.records.records import Payload, general_compartment
@@ -15,11 +16,13 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.database.care_relationships import AFTER_CARE_MS, OPEN_DAYS_MAX
-from consilium.ingest.matching.care_events import CARE_TYPES, Version
+from consilium.ingest.matching.care_events import CARE_TYPES, Version, with_names
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import Fingerprinted, own_lines, read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
+
+_CURRENT_TYPES: Final = CARE_TYPES | {"CarePlan"}
 
 
 async def note_missing(
@@ -28,14 +31,16 @@ async def note_missing(
     """Note the care and the deaths in records that the journal is about to learn from the chart."""
     fingerprints = [fingerprint for _, fingerprint in missing_records]
     histories = await asyncio.to_thread(
-        _histories, journal, patient, fingerprints, {"Patient", *CARE_TYPES}, session.clock_ms
+        _histories, journal, patient, fingerprints, {"Patient", *_CURRENT_TYPES}, session.clock_ms
     )
     await _note(session, journal, patient, histories, [line for line, _ in missing_records])
 
 
 async def note_current(session: Session, journal: IntakeJournal, patient: bytes) -> None:
     """Note the care that an earlier release recorded, if it has not ended."""
-    if histories := await asyncio.to_thread(_histories, journal, patient, (), CARE_TYPES, session.clock_ms):
+    if histories := await asyncio.to_thread(
+        _histories, journal, patient, (), _CURRENT_TYPES, session.clock_ms
+    ):
         await _note(session, journal, patient, histories, await own_lines(session, patient))
 
 
@@ -52,7 +57,7 @@ def _histories(
     def matters(newest: RecordFingerprint) -> bool:
         start_ms, end_ms = newest.period
         is_recent = (end_ms or start_ms or now_ms) >= since_ms
-        return newest.kind in resource_types and (is_recent or newest.kind == "Patient")
+        return newest.kind in resource_types and (is_recent or newest.kind in ("CarePlan", "Patient"))
 
     resources = RecordIndex([*journal.recorded(patient), *added]).resources
     histories = ([version for version in versions if version.record] for versions in resources)
@@ -83,4 +88,5 @@ async def _note(
         # A staff member's entry without a time of its own began when she made it.
         updated_ms = newest.updated_ms or (line.anchored_ms if creator else 0)
         version = Version(newest._replace(updated_ms=updated_ms), earlier, payload)
-        await journal.database.write_grouped(journal.note_care, patient, [version], creator, session.clock_ms)
+        versions = await with_names(session, [version])
+        await journal.database.write_grouped(journal.note_care, patient, versions, creator, session.clock_ms)

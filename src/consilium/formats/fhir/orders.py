@@ -1,0 +1,63 @@
+"""Match results and replies to their orders, and recognise referrals and critical results."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from consilium.formats.fhir.values import codes, parts, text
+
+Resource = Mapping[str, Any]
+
+CRITICAL_FLAGS: Final = ("HH", "LL", "AA")
+"""The interpretation codes of a critical result, in FHIR and in HL7 v2's OBX-8."""
+_REFERRAL_CODES: Final = ("3457005", "103696004", "306206005", "44383000")
+"""The SNOMED CT codes of a referral, of one to a specialist or to a service, and of one for a consultation."""
+
+
+def is_referral(order: Resource) -> bool:
+    """Return whether an order's category or code says that it is a referral."""
+    return any(
+        code in _REFERRAL_CODES for _, code in codes([*parts(order.get("category")), order.get("code")])
+    )
+
+
+def critical_flag(result: Resource) -> str:
+    """Return the critical flag of a result, of its components or of the results that it contains, if there is one."""
+    for element in (result, *parts(result.get("contained"))):
+        for measurement in (element, *parts(element.get("component"))):
+            flags = {code for _, code in codes(measurement.get("interpretation"))}
+            if flag := next((flag for flag in CRITICAL_FLAGS if flag in flags), ""):
+                return flag
+    return ""
+
+
+def order_numbers_of(order: Resource) -> set[tuple[str, str]]:
+    """Return an order's identifiers, with and without their systems, because HL7 v2 may state the number alone."""
+    pairs = _identifier_pairs(order)
+    return pairs | {("", value) for _, value in pairs}
+
+
+def order_links(result: Resource) -> list[dict[str, Any]]:
+    """Return the References by which a result or a letter names what it answers."""
+    related = (link for context in parts(result.get("context")) for link in parts(context.get("related")))
+    return [*parts(result.get("basedOn")), *related]
+
+
+def belongs_to_order(
+    result: Resource, order_references: Collection[str], order_numbers: Collection[tuple[str, str]]
+) -> bool:
+    """Return whether a result or a letter names an order by a reference or by an identifier."""
+    links = order_links(result)
+    return any(text(link.get("reference")) in order_references for link in links) or any(
+        not _identifier_pairs(element).isdisjoint(order_numbers) for element in (result, *links)
+    )
+
+
+def _identifier_pairs(element: Resource) -> set[tuple[str, str]]:
+    """Return the system and value of each identifier of a resource or reference."""
+    pairs = {
+        (text(identifier.get("system")), text(identifier.get("value")))
+        for identifier in parts(element.get("identifier"))
+    }
+    return {(system, value) for system, value in pairs if value}

@@ -1,0 +1,386 @@
+"""Turn what was read for one follower into new and changed items. Repeating a delivery changes nothing.
+
+For example, a hospital reports an admission and then forty results. The family doctor gets one item for the admission,
+one for the critical results and one for the others. A corrected result changes its item instead of adding another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from consilium.client.operations.network.history import RecordLine
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import DatabaseTransaction, following, inbox
+from consilium.database.care_relationships import OPEN_DAYS_MAX
+from consilium.database.following import Follower
+from consilium.database.inbox import Item, Kind, Part
+from consilium.formats.fhir import orders
+from consilium.formats.fhir.patient_details import name_of
+from consilium.formats.fhir.values import parts, text
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.inbox import notices
+from consilium.gateway.inbox.notices import STAY_KINDS
+from consilium.ingest.matching.fingerprints import Stage, stage_of
+from consilium.ingest.matching.following_events import ANSWERED_ORDER_MS, NEWS_MS_MAX
+
+PARTS_MAX: Final = 100
+WRITER: Final = "writer"
+"""The audience of the critical results that the institution has written, and that nobody else is responsible for."""
+
+
+class Audience(NamedTuple):
+    """A clinician or a team, with all of its reasons to follow a patient."""
+
+    key: str
+    clinician: bytes = b""
+    team: str = ""
+    followers: tuple[Follower, ...] = ()
+
+
+class NewRecord(NamedTuple):
+    """The current version of a new record. `baseline` is the version before the new ones, if there is one."""
+
+    line: RecordLine
+    baseline: bytes | None
+    versions: frozenset[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """What was read for one audience.
+
+    Attributes:
+        lines: All of the patient's records, by id.
+        general: The patient's general compartments.
+        successors: The current version, or None, of each record in an item that is no longer current.
+        entries: The records that the reader was allowed to read.
+        reader: Who has read them.
+        is_stopped: Whether nothing was requested, because the patient has stopped the following.
+        orderers: The other institution that has ordered a result and may read it, by the result's id.
+        orderer_wait_ms: How long such a result waits for that institution's read.
+    """
+
+    patient: bytes
+    institution: bytes
+    audience: Audience
+    lines: Mapping[bytes, RecordLine]
+    general: Sequence[bytes]
+    news: Sequence[NewRecord]
+    successors: Mapping[bytes, bytes | None]
+    entries: Mapping[bytes, Entry]
+    reader: bytes = b""
+    is_stopped: bool = False
+    orderers: Mapping[bytes, bytes] = field(default_factory=dict)
+    orderer_wait_ms: int = 0
+
+    def notices_of(self, record_id: bytes | None) -> dict[Kind, Part]:
+        """Return the notices of a record, or none if it was not read."""
+        if record_id not in self.entries or record_id is None:
+            return {}
+        is_sensitive = self.lines[record_id].compartment not in self.general
+        return notices.notices_of(self.entries[record_id], is_sensitive=is_sensitive)
+
+    def answering(self, entry: Entry) -> list[Entry]:
+        """Return a record and the reports that list it, any of which may name its order."""
+        reference = f"{entry.type}/{entry.id}"
+        return [entry, *self._reports_by_result.get(reference, ())]
+
+    _reports_by_result: dict[str, list[Entry]] = field(init=False, default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for report in self.entries.values():
+            for link in (*parts(report.resource.get("result")), *parts(report.resource.get("hasMember"))):
+                self._reports_by_result.setdefault(text(link.get("reference")), []).append(report)
+
+
+def answers(entries: Sequence[Entry], follower: Follower) -> bool:
+    """Return whether any of the records names a follower's order."""
+    return any(
+        orders.belongs_to_order(entry.resource, follower.references, follower.order_numbers)
+        for entry in entries
+    )
+
+
+def named_orders(reading: Reading, entry: Entry) -> Iterator[RecordLine]:
+    """Yield the orders in the chart that a result names by their ledger ids."""
+    for link in (link for result in reading.answering(entry) for link in orders.order_links(result.resource)):
+        _, is_order, order_id = text(link.get("reference")).partition("ServiceRequest/")
+        try:
+            if is_order and (line := reading.lines.get(bytes.fromhex(order_id.partition("/")[0]))):
+                yield line
+        except ValueError:
+            continue
+
+
+class Delivery:
+    """The changes that one reading makes to a patient's items, inside a write transaction."""
+
+    def __init__(self, transaction: DatabaseTransaction, reading: Reading, now_ms: int) -> None:
+        self._transaction = transaction
+        self._reading = reading
+        self._audience = reading.audience
+        self._now_ms = now_ms
+        self._items = {item.name: item for item in inbox.of_patient(transaction, reading.patient)}
+        self._changed_names: set[str] = set()
+        self._notices = {new.line.record: reading.notices_of(new.line.record) for new in reading.news}
+
+    def run(self) -> None:
+        """Update the audience's items, and then add the notices that none of them has."""
+        for item in self._own_items():
+            self._update(item)
+        # Other code adds the items of a referral's recipient, which have no audience.
+        known_parts = [
+            (item.kind, part)
+            for item in self._items.values()
+            if item.audience == self._audience.key or (not item.audience and item.kind == "referral")
+            for part in item.parts
+        ]
+        known_records = {(kind, part.record) for kind, part in known_parts}
+        known_digests = {part.digest for _, part in known_parts if part.time_ms}
+        new_notices = sorted(self._new_notices(), key=lambda notice: notice[1] not in STAY_KINDS)
+        for new, kind, part, order in new_notices:
+            if order is not None:
+                self._note_answer(order, self._reading.entries[part.record])
+            is_known = part.digest in known_digests or any(
+                (kind, one) in known_records for one in new.versions
+            )
+            if not is_known and self._audience.key == WRITER:
+                self._add_duty(new, part)
+            elif not is_known:
+                self._add(new, kind, part, order)
+        for name in self._changed_names:
+            inbox.save(self._transaction, self._items[name])
+
+    def _own_items(self) -> list[Item]:
+        return [item for item in self._items.values() if item.audience == self._audience.key]
+
+    def _put(self, item: Item) -> None:
+        self._items[item.name] = item
+        self._changed_names.add(item.name)
+
+    # --- changed records ---
+
+    def _update(self, item: Item) -> None:
+        parts_by_record, is_news = dict[bytes, Part](), False
+        for part in item.parts:
+            new_part = self._successor(item.kind, part) if part.record in self._reading.successors else part
+            if new_part is None or (item.state == "waiting" and new_part.change == "withdrawn"):
+                continue
+            is_news |= (new_part.digest, new_part.change == "outdated") != (
+                part.digest,
+                part.change == "outdated",
+            )
+            # A correction may have been read as a new record before the ledger linked it to its earlier version.
+            parts_by_record.setdefault(new_part.record, new_part)
+        if (new_parts := tuple(parts_by_record.values())) != item.parts:
+            self._put(replace(inbox.reopened(item, self._now_ms) if is_news else item, parts=new_parts))
+
+    def _successor(self, kind: Kind, part: Part) -> Part | None:
+        """Return what a part says after its record has changed, or None if it must vanish without a trace."""
+        reading, successor_id = self._reading, self._reading.successors[part.record]
+        line = reading.lines[part.record]
+        withdrawn = replace(
+            part,
+            value="",
+            flag="",
+            change="withdrawn",
+            digest=b"",
+            title_record=part.title_record or part.record,
+        )
+        if successor_id is None:
+            if part.change == "withdrawn":
+                return part
+            return None if line.erased and line.later is None else withdrawn
+        if successor_id not in reading.entries:
+            if part.change == "erased":
+                return withdrawn
+            if part.change == "withdrawn":
+                return part
+            return replace(part, change="outdated") if reading.is_stopped else None
+        successor_notices = reading.notices_of(successor_id)
+        new_part = successor_notices.get(kind) or self._equal_notice(part)
+        resource = reading.entries[successor_id].resource
+        if new_part is None:
+            # An emergency visit that became an admission has still taken place.
+            is_unchanged = kind in STAY_KINDS and (
+                resource.get("status") == "unknown" or (kind == "emergency-visit" and bool(successor_notices))
+            )
+            if is_unchanged:
+                return replace(part, record=successor_id)
+            return replace(withdrawn, record=successor_id, title="" if line.erased else part.title)
+        if new_part.digest == part.digest:
+            change = "" if part.change == "outdated" else part.change
+        else:
+            is_completion = part.resource_type == "DiagnosticReport" and stage_of(resource) < Stage.CORRECTED
+            change = "" if is_completion else "corrected"
+        return replace(new_part, change=change, is_critical=new_part.is_critical or part.is_critical)
+
+    def _equal_notice(self, part: Part) -> Part | None:
+        """Return a new record's notice that says the same, because a repair replaces one resource by another."""
+        new_parts = (new_part for by_kind in self._notices.values() for new_part in by_kind.values())
+        return next((new_part for new_part in new_parts if new_part.digest == part.digest), None)
+
+    # --- new records ---
+
+    def _new_notices(self) -> Iterator[tuple[NewRecord, Kind, Part, Follower | None]]:
+        reading = self._reading
+        candidates = [
+            (new, kind, part, notices.clinical_time_ms(reading.entries[part.record], kind, part))
+            for new in reading.news
+            for kind, part in self._notices[new.line.record].items()
+        ]
+        history_bundles = {
+            new.line.bundle
+            for new, _, _, time_ms in candidates
+            if new.baseline is None and 0 < time_ms < new.line.anchored_ms - NEWS_MS_MAX
+        }
+        for new, kind, part, time_ms in candidates:
+            entry = reading.entries[part.record]
+            order = self._order_of(entry) if kind in ("result", "letter") else None
+            if new.baseline is not None and kind == "discharge" and not part.end_ms:
+                time_ms = 0
+            is_old = (
+                time_ms < new.line.anchored_ms - NEWS_MS_MAX
+                if time_ms
+                else new.line.bundle in history_bundles
+            )
+            earlier_part = reading.notices_of(new.baseline).get(kind)
+            is_repeated = earlier_part is not None and earlier_part.digest == part.digest
+            # A reclassification can make a record readable whose earlier version was not.
+            is_released = new.baseline is not None and new.baseline not in reading.entries
+            if is_repeated or entry.is_patient_supplied:
+                continue
+            if order is not None or (not is_old and not is_released and self._is_wanted(new, kind, part)):
+                is_correction = earlier_part is not None and entry.type == "Observation"
+                yield new, kind, replace(part, change="corrected") if is_correction else part, order
+
+    def _order_of(self, entry: Entry) -> Follower | None:
+        entries = self._reading.answering(entry)
+        followers = (follower for follower in self._audience.followers if not follower.follows_chart)
+        return next((follower for follower in followers if answers(entries, follower)), None)
+
+    def _is_wanted(self, new: NewRecord, kind: Kind, part: Part) -> bool:
+        """Return whether a recent notice that answers none of the audience's orders is meant for it."""
+        if part.is_critical and (self._audience.key == WRITER or self._is_ordered_here(part)):
+            return True
+        if not any(follower.follows_chart for follower in self._audience.followers):
+            return False
+        resource, written = self._reading.entries[part.record].resource, new.line.written
+        is_own_entry = written is not None and written.practitioner == self._audience.clinician
+        if kind == "referral":
+            return new.line.author != self._reading.institution and resource.get("status") == "active"
+        if kind == "admission" and "discharge" in self._notices[part.record]:
+            return False
+        return part.is_critical or not (is_own_entry or notices.is_bedside_measurement(resource))
+
+    def _is_ordered_here(self, part: Part) -> bool:
+        """Return whether a result names an order of this institution that nobody follows any longer.
+
+        The writer takes this institution's read as a sign that it is responsible.
+        """
+        reading = self._reading
+        order_ids = {
+            line.record
+            for line in named_orders(reading, reading.entries[part.record])
+            if line.author == reading.institution
+        }
+        if not order_ids:
+            return False
+        followers = following.followers_of(self._transaction, [reading.patient], self._now_ms)
+        return all(order_ids.isdisjoint(follower.records) for follower in followers)
+
+    def _note_answer(self, order: Follower, entry: Entry) -> None:
+        """End the wait for an order's answer, unless the answer is preliminary."""
+        stored = following.find(self._transaction, order.patient, order.name)
+        if stored is not None and all(
+            stage_of(result.resource) is not Stage.PRELIMINARY for result in self._reading.answering(entry)
+        ):
+            inbox.close(self._transaction, order.patient, following.due_name(order.name), self._now_ms)
+            following.start(self._transaction, replace(stored, until_ms=self._now_ms + ANSWERED_ORDER_MS))
+
+    def _add(self, new: NewRecord, kind: Kind, part: Part, order: Follower | None) -> None:
+        # Each item holds records of one category, so that whoever may see one part may see them all.
+        compartments = b"".join((new.line.compartment, *new.line.also)).hex()
+        is_responsible = order is not None or (part.is_critical and self._is_ordered_here(part))
+        group = (
+            f"order {order.name}" if order else self._group(new, kind, part, is_responsible=is_responsible)
+        )
+        for number in count():
+            name = f"{self._audience.key} {kind} {group} {compartments} {number}"
+            item = self._items.get(name)
+            if item is None or not item.parts:
+                self._create(name, kind, new, part, is_responsible=is_responsible)
+                return
+            if item.state == "open" and len(item.parts) < PARTS_MAX:
+                self._put(replace(inbox.reopened(item, self._now_ms), parts=(*item.parts, part)))
+                return
+
+    def _group(self, new: NewRecord, kind: Kind, part: Part, *, is_responsible: bool) -> str:
+        """Return what the notices that share an item have in common."""
+        resource, time_ms = self._reading.entries[part.record].resource, part.time_ms or new.line.anchored_ms
+        if kind not in ("result", "letter") or is_responsible or notices.is_discharge_summary(resource):
+            return part.record.hex()
+        stays = (
+            item.name
+            for item in self._own_items()
+            if item.kind in STAY_KINDS and item.source == new.line.author
+            for stay in item.parts
+            if stay.change != "withdrawn" and _is_during(time_ms, item.kind, stay)
+        )
+        day = f"{new.line.author.hex()} {time_ms // DAY_MS}" if kind == "result" else part.record.hex()
+        return f"{min(stays, default=day)} {'critical' if part.is_critical else 'other'}"
+
+    def _add_duty(self, new: NewRecord, part: Part) -> None:
+        """Make somebody at the writing institution responsible for a critical result, unless its orderer is."""
+        holders = [
+            item
+            for item in self._items.values()
+            if item.audience and any(known.record in new.versions for known in item.parts)
+        ]
+        if any(item.is_responsible for item in holders):
+            return
+        name = f"{WRITER} {part.record.hex()}"
+        if orderer := self._reading.orderers.get(part.record):
+            self._create(name, "result", new, part, is_responsible=True, orderer=orderer)
+        elif holders:
+            self._put(replace(holders[0], is_responsible=True))
+        else:
+            self._create(name, "result", new, part, is_responsible=True)
+
+    def _create(
+        self, name: str, kind: Kind, new: NewRecord, part: Part, *, is_responsible: bool, orderer: bytes = b""
+    ) -> None:
+        reading, audience = self._reading, self._audience
+        patient_names = (
+            *(name_of(entry.resource) for entry in reading.entries.values() if entry.type == "Patient"),
+            *(item.patient_name for item in self._items.values()),
+        )
+        item = Item(
+            reading.patient,
+            name,
+            kind,
+            (part,),
+            source=new.line.author,
+            clinician=audience.clinician,
+            team=audience.team,
+            is_with_team=reading.reader != audience.clinician,
+            is_responsible=is_responsible,
+            due_ms=new.line.anchored_ms + reading.orderer_wait_ms if orderer else None,
+            orderer=orderer,
+            anchored_ms=new.line.anchored_ms,
+            patient_name=next(filter(None, patient_names), ""),
+            audience=audience.key,
+        )
+        self._put(inbox.assigned(self._transaction, item, self._now_ms))
+
+
+def _is_during(time_ms: int, kind: Kind, stay: Part) -> bool:
+    """Return whether a time lies in a stay, or on the day before or after it."""
+    open_days = OPEN_DAYS_MAX["visit" if kind == "emergency-visit" else "admission"]
+    end_ms = stay.end_ms or stay.time_ms + open_days * DAY_MS
+    return not stay.time_ms or stay.time_ms - DAY_MS <= time_ms <= end_ms + DAY_MS

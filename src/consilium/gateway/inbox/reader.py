@@ -1,0 +1,279 @@
+"""Read a patient's new records for each of her followers, without a request that the ledger would refuse."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.charts import access
+from consilium.client.operations.charts.scope import scope_of
+from consilium.client.operations.network.history import RecordLine, records_of
+from consilium.client.rpc.disclosure_log import StaffRead
+from consilium.client.session import Session
+from consilium.contracts.access.access import COMPARTMENTS_PER_REQUEST_MAX
+from consilium.database import Database, following, inbox
+from consilium.database.following import Follower
+from consilium.database.inbox import Check, Item
+from consilium.formats.fhir.orders import critical_flag
+from consilium.gateway.audit.events import EXPORT, Activity, activity_events
+from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.charts.prediction import AccessPredictor
+from consilium.gateway.charts.records import ChartReader
+from consilium.gateway.charts.successors import successors
+from consilium.gateway.core.requester import TREATMENT, FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.inbox.delivery import WRITER, Audience, NewRecord, Reading, answers, named_orders
+from consilium.gateway.inbox.roster import Roster
+from consilium.gateway.inbox.visibility import ANY_TYPE, roles_allow
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+
+ORDERER_WAIT_MS_MAX: Final = 5 * 60_000
+"""How long the writer of a critical result waits for the orderer's gateway, which normally reads it within seconds."""
+REPORT_RECORDS_MAX: Final = 200
+"""The writer also reads the rest of a bundle of at most this size, to find the report that names the order."""
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """What the database and the ledger say about one account. `followers` includes those that she has stopped."""
+
+    patient: bytes
+    checks: Sequence[Check]
+    followers: Sequence[Follower]
+    is_stopped: bool
+    items: Sequence[Item]
+    restored_ms: int
+    lines: Mapping[bytes, RecordLine]
+    general: Sequence[bytes]
+
+    def is_anchored(self, check: Check) -> bool:
+        """Return whether the ledger has completed a check's own record, or has erased it since."""
+        line = self.lines.get(check.record)
+        return not check.record or (line is not None and (line.visible or line.erased))
+
+
+def audiences_of(situation: Situation) -> list[Audience]:
+    """Return the followers by clinician and team, then former followers who have items, and last the writer."""
+    followers = (
+        [] if situation.is_stopped else [one for one in situation.followers if one.reason != "received-order"]
+    )
+    # A plan without a known author adds nothing to a named doctor's following.
+    if any(follower.follows_chart and follower.clinician for follower in followers):
+        followers = [one for one in followers if one.clinician or one.team or not one.follows_chart]
+    audiences: dict[str, Audience] = {}
+    for follower in followers:
+        key = f"{follower.clinician.hex()}/{follower.team}"
+        earlier_followers = audiences[key].followers if key in audiences else ()
+        audiences[key] = Audience(key, follower.clinician, follower.team, (*earlier_followers, follower))
+    for item in situation.items:
+        if item.audience not in ("", WRITER):
+            audiences.setdefault(item.audience, Audience(item.audience, item.clinician, item.team))
+    return [*audiences.values(), Audience(WRITER)]
+
+
+def new_records(lines: Mapping[bytes, RecordLine], record_ids: Collection[bytes]) -> list[NewRecord]:
+    """Return the current version of each of these records, with the version that came before all of them."""
+    earlier_ids = {line.later: line.record for line in lines.values() if line.later is not None}
+    current_ids = successors(list(lines.values()), record_ids)
+    news = []
+    for current_id in dict.fromkeys(current_ids.get(record_id, record_id) for record_id in record_ids):
+        if current_id is None:
+            continue
+        versions = [current_id]
+        while versions[-1] in earlier_ids:
+            versions.append(earlier_ids[versions[-1]])
+        first_new = max(index for index, version in enumerate(versions) if version in record_ids)
+        older_ids = (version for version in versions[first_new + 1 :] if not lines[version].is_placeholder)
+        news.append(NewRecord(lines[current_id], next(older_ids, None), frozenset(versions)))
+    return news
+
+
+class NoticeReader:
+    """Makes and logs the reads of notices. `institution` is the institution's session."""
+
+    def __init__(
+        self,
+        institution: Session,
+        database: Database,
+        gate: Gate,
+        roster: Roster,
+        predictor: AccessPredictor,
+        charts: ChartReader,
+        trail: AuditTrail | None,
+        escalation_ms: int,
+    ) -> None:
+        self._institution = institution
+        self._database = database
+        self._gate = gate
+        self._roster = roster
+        self._predictor = predictor
+        self._charts = charts
+        self._trail = trail
+        self._orderer_wait_ms = min(escalation_ms, ORDERER_WAIT_MS_MAX)
+
+    async def situation(self, patient: bytes, checks: Sequence[Check]) -> Situation:
+        """Look up a patient's followers, items and records."""
+        session = self._institution
+        accounts = [patient, *await self._gate.linked_accounts(patient)]
+        lines = {line.record: line for line in await records_of(session.rpc, patient)}
+        await wait_until_visible(session.rpc)  # An uncertified record would look forbidden.
+        general = (await scope_of(session, TREATMENT, patient, wait=False)).general
+
+        def load() -> Situation:
+            with self._database.read() as transaction:
+                return Situation(
+                    patient,
+                    checks,
+                    following.stored(transaction, accounts, session.clock_ms),
+                    following.stopped_ms(transaction, accounts) is not None,
+                    inbox.of_patient(transaction, patient),
+                    inbox.restored_ms(transaction),
+                    lines,
+                    general,
+                )
+
+        return await self._database.query(load)
+
+    async def read(self, situation: Situation, audience: Audience) -> Reading | None:
+        """Read what is new or has changed for an audience, or return None if nothing is."""
+        lines, institution = situation.lines, self._institution.identity
+        own_items = [item for item in situation.items if item.audience == audience.key]
+        known_ids = {part.record for item in own_items for part in item.parts}
+        changes = successors(list(lines.values()), known_ids)
+        news = new_records(lines, self._new_ids(situation, audience))
+        news = [new for new in news if new.line.record not in known_ids]
+        if not news and not changes:
+            return None
+        wanted_ids = {new.line.record for new in news} | {
+            record_id for record_id in changes.values() if record_id
+        }
+        wanted_ids |= {new.baseline for new in news if new.baseline and lines[new.baseline].visible}
+        reading = Reading(
+            situation.patient, institution, audience, lines, situation.general, news, changes, {}
+        )
+        if audience.key == WRITER:
+            return await self._read_as_writer(situation, reading, wanted_ids)
+        if situation.is_stopped:
+            return replace(reading, is_stopped=True)
+        async for candidate in self._roster.readers(audience.clinician, audience.team):
+            if readable_ids := await self._readable(candidate, situation, wanted_ids):
+                requester = await self._roster.signing(candidate)
+                entries = await self._charts.read_some(
+                    requester, situation.patient, institution, list(lines.values()), readable_ids
+                )
+                await self._log(requester, situation, entries)
+                return replace(reading, entries=entries, reader=requester.session.identity)
+        return reading
+
+    def _new_ids(self, situation: Situation, audience: Audience) -> dict[bytes, None]:
+        """Return the records to look at, in order. The writer needs only those that an import has found critical."""
+        record_ids = {check.record for check in situation.checks if not check.asks_access}
+        bundle_ids = {check.bundle for check in situation.checks}
+        bundle_ids |= {line.bundle for line in situation.lines.values() if line.record in record_ids}
+        lines = [
+            line
+            for line in situation.lines.values()
+            if line.bundle in bundle_ids and line.visible and not line.is_placeholder
+        ]
+        if audience.key == WRITER:
+            # A restore may have lost the import's finding.
+            critical_bundles = {line.bundle for line in lines if line.record in record_ids}
+            lines = [
+                line
+                for line in lines
+                if line.author == self._institution.identity
+                and (
+                    line.record in record_ids
+                    or line.anchored_ms <= situation.restored_ms
+                    or (line.bundle in critical_bundles and line.count <= REPORT_RECORDS_MAX)
+                )
+            ]
+        elif not audience.followers:
+            lines = []
+        return dict.fromkeys(line.record for line in lines)
+
+    async def _readable(
+        self, requester: FhirRequester, situation: Situation, record_ids: Collection[bytes]
+    ) -> set[bytes]:
+        """Return the records that the ledger, the patient's other accounts and the reader's roles would allow."""
+        disclosures = {
+            Disclosure(ANY_TYPE, situation.patient, record_id)
+            for record_id in await self._predictor.readable(requester, list(record_ids))
+            if roles_allow(
+                requester, "", is_sensitive=situation.lines[record_id].compartment not in situation.general
+            )
+        }
+        return {allowed.record for allowed in disclosures - await self._gate.withheld(requester, disclosures)}
+
+    async def _read_as_writer(
+        self, situation: Situation, reading: Reading, record_ids: set[bytes]
+    ) -> Reading:
+        """Read the institution's own results with its own key, and find out who else has ordered them."""
+        requester = FhirRequester(self._institution, automated=True)
+        lines = list(situation.lines.values())
+        entries = await self._charts.read_some(
+            requester, situation.patient, reading.institution, lines, record_ids
+        )
+        reading, orderers = replace(reading, entries=entries), {}
+        for entry in (entry for entry in entries.values() if critical_flag(entry.resource)):
+            order_lines = list(named_orders(reading, entry))
+            for follower in situation.followers:
+                if follower.orderer and answers(reading.answering(entry), follower):
+                    order_lines += [line for line in lines if line.record in follower.records]
+            for line in (line for line in order_lines if line.author != reading.institution):
+                person = (line.written and line.written.practitioner) or line.author
+                if await self._predictor.readable(self._roster.predicted(person), [entry.record]):
+                    orderers[entry.record] = line.author
+        return replace(reading, orderers=orderers, orderer_wait_ms=self._orderer_wait_ms)
+
+    async def ask_for_access(self, situation: Situation, order_id: bytes) -> None:
+        """Ask the patient to let the orderer of a sensitive test read its result, as the portal's request does.
+
+        This is the one request that the ledger is expected to refuse, because the patient learns of it that way.
+        """
+        order, line = (
+            next((one for one in situation.followers if order_id in one.records), None),
+            situation.lines[order_id],
+        )
+        if order is None or situation.is_stopped or not line.visible:
+            return
+        async for candidate in self._roster.readers(order.clinician, order.team):
+            scope = await scope_of(candidate.session, TREATMENT, situation.patient, wait=False)
+            if not scope.denies(line):
+                if not scope.permits(line):
+                    requester = await self._roster.signing(candidate)
+                    compartments = scope.sensitive[:COMPARTMENTS_PER_REQUEST_MAX]
+                    await access.request(
+                        requester.session, TREATMENT, compartments=compartments, automated=True
+                    )
+                return
+
+    async def _log(
+        self, requester: FhirRequester, situation: Situation, record_ids: Collection[bytes]
+    ) -> None:
+        """Add a read to the audit log and to the patient's log, before it can become an item."""
+        if self._trail is None or not record_ids:
+            return
+        reader, now_ms = requester.session.identity, wall_ms()
+        activity = Activity(
+            EXPORT, "inbox notice", person=reader, patients=[situation.patient], records=record_ids
+        )
+        read = StaffRead(
+            now_ms,
+            reader.hex(),
+            requester.access.role,
+            requester.access.title,
+            requester.purpose,
+            "notice",
+            is_automated=True,
+            is_general=any(
+                situation.lines[record_id].compartment in situation.general for record_id in record_ids
+            ),
+        )
+        events = activity_events(activity, self._institution.identity, now_ms)
+        if not await self._trail.store(events, reads=[(situation.patient, read)]):
+            raise Refused("gateway.not_logged")

@@ -1,0 +1,351 @@
+"""New and changed records become a few items, which stay until somebody acknowledges them."""
+
+import json
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.client.events import Bookmark
+from consilium.client.operations.network.history import RecordLine
+from consilium.client.rpc import Cursor
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import following, inbox
+from consilium.database.following import Follower
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.inbox.checker import Checker
+from consilium.gateway.inbox.collector import Collector
+from consilium.gateway.inbox.deadlines import Deadlines
+from consilium.gateway.inbox.reader import NoticeReader, Situation
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.inbox.fixtures import admission_resources, letter, result, stay
+
+NOW = datetime(2026, 6, 10, 12, tzinfo=UTC)
+NOW_MS = int(NOW.timestamp() * 1_000)
+LAST_YEAR = NOW - timedelta(days=365)
+ESCALATION_MS = 30 * 60_000
+ADA, BEN, LEE, MOSS, PRACTICE, HOSPITAL, GENERAL, SENSITIVE = (bytes([number]) * 16 for number in range(1, 9))
+FAMILY_DOCTOR = Follower(ADA, following.REGISTRATION, "family-doctor", NOW_MS, clinician=LEE)
+ORDER = Follower(ADA, "order", "order", NOW_MS, clinician=MOSS, order_numbers=(("", "P1"),))
+ORDER_NUMBER = [{"value": "P1"}]
+
+
+class Practice(NoticeReader):
+    """The practice's inbox, with a chart in memory in place of the ledger, the custodians and the staff's logins."""
+
+    def __init__(self, database):
+        session = SimpleNamespace(identity=PRACTICE)
+        gate = SimpleNamespace(withheld=self.nothing_withheld)
+        super().__init__(session, database, gate, self, self, self, None, ESCALATION_MS)
+        database.prepare(following.SCHEMA)
+        database.prepare(inbox.SCHEMA)
+        self.database, self.now_ms = database, NOW_MS
+        self.lines, self.entries, self.requests = {}, {}, []
+        self.permitted, self.clinicians, self.unreachable = {GENERAL}, [LEE, MOSS], set()
+        self.has_orderer_read = False
+        self.checker = Checker(database, self, lambda: self.now_ms)
+        self.deadlines = Deadlines(database, self, lambda: self.now_ms, ESCALATION_MS, self.was_read)
+
+    async def nothing_withheld(self, requester, disclosures):
+        return set()
+
+    async def was_read(self, item):
+        return self.has_orderer_read
+
+    async def situation(self, patient, checks):
+        if patient in self.unreachable:
+            raise Refused("gateway.unreachable")
+        with self.database.read() as transaction:
+            followers = following.stored(transaction, [patient], self.now_ms)
+            is_stopped = following.stopped_ms(transaction, [patient]) is not None
+            items = inbox.of_patient(transaction, patient)
+        return Situation(patient, checks, followers, is_stopped, items, 0, dict(self.lines), [GENERAL])
+
+    def predicted(self, person):
+        return SimpleNamespace(
+            session=SimpleNamespace(identity=person), access=SimpleNamespace(allows=lambda *_: True)
+        )
+
+    async def signing(self, requester):
+        return requester
+
+    async def clinician(self, person):
+        return self.predicted(person) if person in self.clinicians else None
+
+    async def readers(self, clinician, team):
+        for person in sorted(self.clinicians, key=lambda person: person != clinician):
+            yield self.predicted(person)
+
+    def load(self):
+        with self.database.read() as transaction:
+            return {LEE, MOSS}, inbox.teams(transaction), set(inbox.absences(transaction))
+
+    async def readable(self, requester, record_ids):
+        return {record_id for record_id in record_ids if self.lines[record_id].compartment in self.permitted}
+
+    async def read_some(self, requester, patient, institution, lines, record_ids):
+        self.requests.append(set(record_ids))
+        return {record_id: self.entries[record_id] for record_id in record_ids}
+
+    def do(self, work, *arguments):
+        with self.database.write() as transaction:
+            return work(transaction, *arguments)
+
+    def anchor(self, *resources, author=HOSPITAL, compartment=GENERAL, replaces=None, deleted=False):
+        """Add a bundle and queue its check. Return the id of its first record."""
+        bundle = (len(self.lines) + 1).to_bytes(16, "big")
+        for position, resource in enumerate(resources):
+            record_id = (len(self.lines) + 1).to_bytes(16, "big")
+            self.lines[record_id] = RecordLine(
+                record_id, compartment, bundle, position, len(resources), author, self.now_ms, b"", True
+            )
+            kind = resource["resourceType"]
+            self.entries[record_id] = Entry(
+                kind, record_id.hex(), "1", resource, b"", record_id, author, self.now_ms, deleted=deleted
+            )
+            if author == PRACTICE and '"HH"' in json.dumps(resource):
+                self.do(inbox.queue_check, inbox.Check(ADA, record_id.hex(), self.now_ms, record=record_id))
+        if replaces:
+            self.lines[replaces] = replace(self.lines[replaces], later=bundle)
+        self.do(inbox.queue_check, inbox.Check(ADA, f"bundle {bundle.hex()}", self.now_ms, bundle))
+        return bundle
+
+    async def receive(self, *resources, **options):
+        record_id = self.anchor(*resources, **options)
+        await self.checker.check(ADA)
+        return record_id
+
+    async def erase(self, record_id):
+        self.lines[record_id] = replace(self.lines[record_id], visible=False, erased=True)
+        self.do(inbox.erase_copies, ADA, record_id.__eq__)
+        self.do(inbox.queue_check, inbox.Check(ADA, "erasure", self.now_ms))
+        await self.checker.check(ADA)
+
+    async def wait(self, duration_ms):
+        self.now_ms += duration_ms
+        await self.deadlines.run()
+
+    def items(self, clinician=LEE, *teams):
+        return [item for _, item in self.do(inbox.page, "open", clinician, teams, None, 100)]
+
+    def kinds(self, clinician=LEE, *teams):
+        return sorted(item.kind + "!" * item.is_critical for item in self.items(clinician, *teams))
+
+    def acknowledge(self):
+        for item in self.items():
+            self.do(inbox.close, ADA, item.name, self.now_ms, LEE)
+
+
+@pytest.fixture
+def practice(database):
+    practice = Practice(database)
+    practice.do(following.start, FAMILY_DOCTOR)
+    return practice
+
+
+async def test_a_stay_gives_a_few_items_with_the_critical_one_first(practice):
+    admission = await practice.receive(*admission_resources(NOW))
+    for day in range(1, 4):
+        practice.now_ms += DAY_MS
+        time = NOW + timedelta(days=day)
+        await practice.receive(result(time, day), result(time, day + 7, "HH"), letter(time, "11506-3"))
+    await practice.receive(stay(NOW, "finished", end=time.isoformat()), replaces=admission)
+    assert practice.kinds() == ["admission", "discharge", "letter", "letter", "referral", "result", "result!"]
+    assert len(practice.items()[0].parts) == 5
+    assert not any(item.is_responsible for item in practice.items())
+
+
+@pytest.mark.parametrize(
+    ("resources", "kinds"),
+    [
+        ([stay(NOW, kind="EMER")], ["emergency-visit"]),
+        ([stay(NOW, kind="AMB"), stay(NOW, "planned")], []),
+        ([stay(NOW - timedelta(days=40), "finished", end=NOW.isoformat())], ["discharge"]),
+        ([*admission_resources(LAST_YEAR), result(None, 7, "HH")], []),
+        ([result(None, 7, "LL")], ["result!"]),
+        ([result(NOW, flag="H")], ["result"]),
+        ([result(NOW, component=[result(None, flag="AA")])], ["result!"]),
+        ([result(NOW - timedelta(days=30), issued=NOW.isoformat())], ["result"]),
+        ([result(LAST_YEAR, issued=NOW.isoformat())], []),
+        ([result(NOW, category=[{"coding": [{"code": "vital-signs"}]}])], []),
+    ],
+)
+async def test_only_recent_events_give_items(practice, resources, kinds):
+    await practice.receive(*resources)
+    assert practice.kinds() == kinds
+
+
+async def test_a_forbidden_record_is_not_requested_and_a_reclassification_gives_no_item(practice):
+    restricted = await practice.receive(result(NOW, 7, "HH"), compartment=SENSITIVE)
+    assert (practice.items(), practice.requests) == ([], [])
+    await practice.receive(result(NOW, 7, "HH"), replaces=restricted)
+    assert practice.items() == []
+    general = await practice.receive(result(NOW, 5))
+    await practice.receive(result(NOW, 5), replaces=general, compartment=SENSITIVE)
+    assert practice.items() == []
+
+
+async def test_a_correction_reopens_its_item_but_a_repair_and_a_transfer_do_not(practice):
+    admission, first = await practice.receive(stay(NOW)), await practice.receive(result(NOW, 4))
+    practice.acknowledge()
+    await practice.receive(
+        stay(NOW) | {"location": [{"location": {"display": "Ward 2"}}]}, replaces=admission
+    )
+    repaired = await practice.receive(result(NOW, 4, note=[{"text": "Venous"}]), replaces=first)
+    assert practice.items() == []
+    await practice.receive(result(NOW, 7, "HH", status="corrected"), replaces=repaired)
+    (item,) = practice.items()
+    assert (item.version, item.is_critical, [(part.value, part.change) for part in item.parts]) == (
+        2,
+        True,
+        [("7 mmol/L", "corrected")],
+    )
+
+
+async def test_a_result_that_was_corrected_before_its_check_is_not_lost(practice):
+    practice.anchor(result(NOW, 7, "HH"), replaces=practice.anchor(result(NOW, 7, "HH")))
+    await practice.checker.check(ADA)
+    assert practice.kinds() == ["result!"]
+
+
+async def test_a_moved_record_reopens_its_item_and_an_erased_one_vanishes(practice):
+    misfiled, erased = await practice.receive(result(NOW, 7, "HH")), await practice.receive(letter(NOW))
+    await practice.erase(erased)
+    assert practice.kinds() == ["result!"]
+    practice.acknowledge()
+    await practice.receive({"resourceType": "Observation"}, replaces=misfiled, deleted=True)
+    assert [(part.title, part.value, part.change) for part in practice.items()[0].parts] == [
+        ("Potassium", "", "withdrawn")
+    ]
+    await practice.erase(misfiled)
+    assert [(part.title, part.change) for part in practice.items()[0].parts] == [("", "withdrawn")]
+
+
+async def test_after_the_patients_stop_nothing_is_read(practice):
+    first = await practice.receive(result(NOW, 4))
+    practice.do(following.stop, ADA, NOW_MS)
+    practice.do(following.start, ORDER)
+    await practice.receive(result(NOW, 5, status="corrected"), stay(NOW), replaces=first)
+    assert [part.change for item in practice.items() for part in item.parts] == ["outdated"]
+    assert (practice.requests, practice.do(following.followers_of, [ADA], NOW_MS)) == ([{first}], [])
+
+
+async def test_an_orderer_gets_only_the_orders_results_and_must_acknowledge_them(practice):
+    practice.do(following.start, ORDER)
+    due = inbox.Item(
+        ADA,
+        following.due_name("order"),
+        "overdue-order",
+        (inbox.Part("K"),),
+        clinician=MOSS,
+        due_ms=NOW_MS + DAY_MS,
+    )
+    practice.do(inbox.add, due, NOW_MS)
+    await practice.receive(stay(NOW), result(NOW, 3, status="preliminary", identifier=ORDER_NUMBER))
+    await practice.wait(DAY_MS)
+    assert practice.kinds(MOSS) == ["overdue-order", "result"]
+    member = {"reference": f"Observation/{len(practice.lines) + 1:032x}"}
+    report = {
+        "resourceType": "DiagnosticReport",
+        "status": "final",
+        "identifier": ORDER_NUMBER,
+        "result": [member],
+    }
+    await practice.receive(result(NOW, 7, "HH"), report)
+    (item,) = practice.items(MOSS)
+    assert (item.is_critical, item.is_responsible, len(item.parts)) == (True, True, 3)
+
+
+async def test_the_writer_must_acknowledge_a_critical_result_without_following_anybody(practice):
+    practice.do(following.stop, ADA, NOW_MS)
+    await practice.receive(result(NOW, 7, "HH"), result(NOW, 4), result(LAST_YEAR, 8, "HH"), author=PRACTICE)
+    (item,) = practice.items(b"", inbox.ALL_CLINICIANS)
+    assert (item.is_responsible, [part.value for part in item.parts]) == (True, ["7 mmol/L"])
+
+
+@pytest.mark.parametrize(
+    ("compartment", "has_read", "kinds_at_first", "kinds_later"),
+    [
+        (GENERAL, True, [], []),
+        (GENERAL, False, [], ["result!"]),
+        (SENSITIVE, False, ["result!"], ["result!"]),
+    ],
+)
+async def test_the_writer_steps_in_unless_the_orderer_reads(
+    practice, compartment, has_read, kinds_at_first, kinds_later
+):
+    practice.do(following.end, ADA, following.REGISTRATION)
+    order_id = await practice.receive({"resourceType": "ServiceRequest"})
+    based_on = [{"reference": f"ServiceRequest/{order_id.hex()}"}]
+    await practice.receive(result(NOW, 7, "HH", basedOn=based_on), author=PRACTICE, compartment=compartment)
+    assert practice.kinds(b"", inbox.ALL_CLINICIANS) == kinds_at_first
+    practice.has_orderer_read = has_read
+    await practice.wait(5 * 60_000)
+    assert practice.kinds(b"", inbox.ALL_CLINICIANS) == kinds_later
+
+
+async def test_an_unacknowledged_critical_item_goes_to_the_team_and_then_to_everybody(practice):
+    practice.do(inbox.put_setting, "teams", {"kidney": inbox.Team("Kidney", (LEE, MOSS))})
+    await practice.receive(result(NOW, 7, "HH"), letter(NOW))
+    await practice.wait(ESCALATION_MS - 1)
+    await practice.receive(result(NOW, 8, "HH"))
+    assert practice.kinds(MOSS, "kidney") == []
+    await practice.wait(1)
+    assert (practice.kinds(MOSS, "kidney"), practice.kinds(b"", "")) == (["result!"], [])
+    await practice.wait(ESCALATION_MS)
+    assert (practice.kinds(b"", ""), practice.kinds()) == (["result!"], ["letter", "result!"])
+
+
+@pytest.mark.parametrize(("members", "team"), [((LEE, MOSS), "kidney"), ((LEE,), inbox.ALL_CLINICIANS)])
+@pytest.mark.parametrize("has_left", [False, True])
+async def test_the_team_gets_all_items_of_somebody_who_is_absent_or_has_left(
+    practice, members, team, has_left
+):
+    practice.do(inbox.put_setting, "teams", {"kidney": inbox.Team("Kidney", members)})
+    await practice.receive(letter(NOW))
+    await practice.deadlines.pass_on()
+    assert practice.kinds(MOSS, team) == []
+    if has_left:
+        practice.clinicians.remove(LEE)
+    else:
+        practice.do(inbox.put_setting, "absences", {LEE: NOW_MS + DAY_MS})
+    await practice.deadlines.pass_on()
+    assert practice.kinds(MOSS, team) == ["letter"]
+
+
+async def test_a_repeated_check_doubles_nothing_and_a_failed_one_loses_nothing(practice):
+    practice.unreachable = {ADA}
+    bundle = await practice.receive(*admission_resources(NOW))
+    assert practice.items() == []
+    practice.unreachable, practice.now_ms = {BEN}, NOW_MS + 1_000
+    await practice.checker.check(ADA)
+    assert practice.kinds() == ["admission", "letter", "referral", "result!"]
+    practice.acknowledge()
+    practice.do(inbox.queue_check, inbox.Check(ADA, "again", NOW_MS, bundle))
+    await practice.checker.check(ADA)
+    assert practice.items() == []
+
+
+def test_a_second_gateway_does_not_queue_an_event_again(practice):
+    collector, check = Collector(None, practice.database, None, None), inbox.Check(ADA, "event", NOW_MS)
+
+    def is_queued(bookmark):
+        practice.do(inbox.finish_check, check)
+        collector.queue(bookmark, check)
+        return bool(practice.do(lambda transaction: list(transaction.rows_of(inbox.CHECKS, ADA))))
+
+    bookmarks = [
+        Bookmark(Cursor(9, 0)),
+        Bookmark(Cursor(9, 0)),
+        Bookmark(Cursor(8, 0)),
+        Bookmark(Cursor(8, 0), 1),
+    ]
+    assert list(map(is_queued, bookmarks)) == [True, False, False, True]
+
+
+async def test_a_patients_erasure_deletes_her_followers_and_items(practice):
+    await practice.receive(letter(NOW))
+    practice.database.erase(ADA, [following.SCHEMA, inbox.SCHEMA])
+    practice.do(following.start, FAMILY_DOCTOR)
+    assert (practice.items(), practice.do(following.stored, [ADA], NOW_MS)) == ([], [])
