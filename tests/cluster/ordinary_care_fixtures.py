@@ -130,6 +130,11 @@ def status_of(resource):
 
 
 async def enrol_and_claim(cluster, port):
+    """Return the account of `claimed_session`."""
+    return (await claimed_session(cluster, port)).identity
+
+
+async def claimed_session(cluster, port):
     """Register Ada at the hospital, and let her claim the account and give both institutions the default consent."""
     folder = cluster.nodes[HOSPITAL].path / "patients"
     async with strict_gateway(cluster, HOSPITAL, mllp_port=str(port)):
@@ -148,4 +153,4 @@ async def enrol_and_claim(cluster, port):
     ada = cluster.session(HOSPITAL, saved_wallets[-1])
     for institution in custodians:
         await sdk.consent.grant(ada, institution, ["TREAT"], not_after_ms=ada.clock_ms + 1_825 * DAY_MS)
-    return account
+    return ada

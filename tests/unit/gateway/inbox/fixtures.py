@@ -62,14 +62,3 @@ def admission_resources(time):
         letter(time),
         referral(time),
     ]
-
-
-def admission_case(time, patient):
-    entries = [
-        {
-            "resource": resource | {"subject": {"reference": f"Patient/{patient}"}},
-            "request": {"method": "POST", "url": resource["resourceType"]},
-        }
-        for resource in admission_resources(time)
-    ]
-    return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
