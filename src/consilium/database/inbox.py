@@ -27,6 +27,7 @@ Kind = Literal[
     "letter",
     "referral",
     "order",
+    "declined",
     "overdue-order",
     "overdue-referral",
 ]
@@ -212,7 +213,7 @@ def add(transaction: DatabaseTransaction, item: Item, now_ms: int) -> bool:
 
 
 def assigned(transaction: DatabaseTransaction, item: Item, now_ms: int) -> Item:
-    """Return a new item with its team and its state. The team has it at once if the clinician is absent."""
+    """Return a new item with its team and its state. The team has it immediately if the clinician is absent."""
     team = item.team or next(iter(teams_of(transaction, item.clinician)), ALL_CLINICIANS)
     is_with_team = item.is_with_team or absences(transaction).get(item.clinician, 0) > now_ms
     state: State = "open" if item.due_ms is None else "waiting"

@@ -31,7 +31,7 @@ CHECKS_AT_ONCE_MAX: Final = 200
 RETRY_MS_MAX: Final = 60_000
 ANCHORING_RETRY_MS_MAX: Final = 3_600_000
 ANCHORING_MS_MAX: Final = 7 * DAY_MS
-"""An own record that has not reached the ledger by then belongs to a failed import."""
+"""A record that has not reached the ledger by then belongs to a failed import."""
 
 _log = structlog.get_logger("gateway")
 

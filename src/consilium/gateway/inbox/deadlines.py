@@ -22,7 +22,7 @@ BATCH_ITEMS: Final = 200
 
 
 class Deadlines:
-    """The periodic work on stored items. Several gateways may do it at once.
+    """The periodic work on stored items. Several gateways may do it concurrently.
 
     Args:
         escalation_ms: How long a critical item may stay unacknowledged before more people get it.

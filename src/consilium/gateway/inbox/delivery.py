@@ -147,7 +147,7 @@ class Delivery:
             if order is not None:
                 self._note_answer(order, self._reading.entries[part.record])
             is_known = part.digest in known_digests or any(
-                (kind, one) in known_records for one in new.versions
+                (kind, version) in known_records for version in new.versions
             )
             if not is_known and self._audience.key == WRITER:
                 self._add_duty(new, part)
@@ -239,6 +239,10 @@ class Delivery:
             for new, _, _, time_ms in candidates
             if new.baseline is None and 0 < time_ms < new.line.anchored_ms - NEWS_MS_MAX
         }
+        # A repair may withdraw a resource and write the same content as another one.
+        earlier_digests = {
+            part.digest for new in reading.news for part in reading.notices_of(new.baseline).values()
+        }
         for new, kind, part, time_ms in candidates:
             entry = reading.entries[part.record]
             order = self._order_of(entry) if kind in ("result", "letter") else None
@@ -250,10 +254,9 @@ class Delivery:
                 else new.line.bundle in history_bundles
             )
             earlier_part = reading.notices_of(new.baseline).get(kind)
-            is_repeated = earlier_part is not None and earlier_part.digest == part.digest
             # A reclassification can make a record readable whose earlier version was not.
             is_released = new.baseline is not None and new.baseline not in reading.entries
-            if is_repeated or entry.is_patient_supplied:
+            if part.digest in earlier_digests or entry.is_patient_supplied:
                 continue
             if order is not None or (not is_old and not is_released and self._is_wanted(new, kind, part)):
                 is_correction = earlier_part is not None and entry.type == "Observation"
@@ -380,7 +383,7 @@ class Delivery:
 
 
 def _is_during(time_ms: int, kind: Kind, stay: Part) -> bool:
-    """Return whether a time lies in a stay, or on the day before or after it."""
+    """Return whether a time falls within a stay, or on the day before or after it."""
     open_days = OPEN_DAYS_MAX["visit" if kind == "emergency-visit" else "admission"]
     end_ms = stay.end_ms or stay.time_ms + open_days * DAY_MS
     return not stay.time_ms or stay.time_ms - DAY_MS <= time_ms <= end_ms + DAY_MS

@@ -59,11 +59,17 @@ class Situation:
 def audiences_of(situation: Situation) -> list[Audience]:
     """Return the followers by clinician and team, then former followers who have items, and last the writer."""
     followers = (
-        [] if situation.is_stopped else [one for one in situation.followers if one.reason != "received-order"]
+        []
+        if situation.is_stopped
+        else [follower for follower in situation.followers if follower.reason != "received-order"]
     )
     # A plan without a known author adds nothing to a named doctor's following.
     if any(follower.follows_chart and follower.clinician for follower in followers):
-        followers = [one for one in followers if one.clinician or one.team or not one.follows_chart]
+        followers = [
+            follower
+            for follower in followers
+            if follower.clinician or follower.team or not follower.follows_chart
+        ]
     audiences: dict[str, Audience] = {}
     for follower in followers:
         key = f"{follower.clinician.hex()}/{follower.team}"
@@ -236,7 +242,7 @@ class NoticeReader:
         This is the one request that the ledger is expected to refuse, because the patient learns of it that way.
         """
         order, line = (
-            next((one for one in situation.followers if order_id in one.records), None),
+            next((follower for follower in situation.followers if order_id in follower.records), None),
             situation.lines[order_id],
         )
         if order is None or situation.is_stopped or not line.visible:

@@ -72,7 +72,7 @@ class Roster:
     async def readers(self, clinician: bytes, team_id: str) -> AsyncIterator[FhirRequester]:
         """Yield who may read for a follower: its clinician, then its team, and last those who are absent.
 
-        All of the institution's clinicians stand in for a team that has no clinician left.
+        All of the institution's clinicians replace a team that has no clinician left.
         """
         staff_ids, teams, absent_ids = await self._database.query(self.load)
         own_teams = (key for key, team in sorted(teams.items()) if clinician in team.members)

@@ -37,6 +37,7 @@ from consilium.ledger.errors import Refused
 
 PATH: Final = f"{ROOT}/inbox"
 PAGE_ITEMS_MAX: Final = 100
+COUNTED_ITEMS_MAX: Final = 100
 SCANNED_ITEMS_MAX: Final = 2_000
 """A page ends early after this many items, most of which the reader may not see."""
 
@@ -112,9 +113,9 @@ class InboxRoutes:
 
     async def _count(self, request: web.Request) -> web.Response:
         requester = await person(request, self._tokens)
-        rows, scan_end = await self._scan(requester, Query(limit=PAGE_ITEMS_MAX), None, is_count=True)
+        rows, scan_end = await self._scan(requester, Query(limit=COUNTED_ITEMS_MAX), None, is_count=True)
         views = [
-            *(item_view(row.id, row.item, row.parts, {}, "") for row in rows[:PAGE_ITEMS_MAX]),
+            *(item_view(row.id, row.item, row.parts, {}, "") for row in rows[:COUNTED_ITEMS_MAX]),
             *await self._work(request, requester),
         ]
         return private_json_response(
@@ -122,7 +123,7 @@ class InboxRoutes:
                 "open": len(views),
                 "critical": sum(view.is_critical for view in views),
                 "kinds": Counter(view.kind for view in views),
-                "has_more": len(rows) > PAGE_ITEMS_MAX or scan_end is not None,
+                "has_more": len(rows) > COUNTED_ITEMS_MAX or scan_end is not None,
             }
         )
 

@@ -42,7 +42,7 @@ _Id = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
 
 
 class Registration(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The team that stands in for the family doctor. The default is the doctor's own."""
+    """The team that covers for the family doctor. The default is the doctor's own."""
 
     team: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX, pattern=r"\A[0-9a-z-]*\Z")] = ""
 

@@ -21,7 +21,7 @@ from consilium.gateway.inbox.reader import NoticeReader, Situation
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.inbox.fixtures import admission_resources, letter, result, stay
 
-NOW = datetime(2026, 6, 10, 12, tzinfo=UTC)
+NOW = datetime(2025, 6, 10, 12, tzinfo=UTC)
 NOW_MS = int(NOW.timestamp() * 1_000)
 LAST_YEAR = NOW - timedelta(days=365)
 ESCALATION_MS = 30 * 60_000
@@ -59,8 +59,10 @@ class Practice(NoticeReader):
         with self.database.read() as transaction:
             followers = following.stored(transaction, [patient], self.now_ms)
             is_stopped = following.stopped_ms(transaction, [patient]) is not None
-            items = inbox.of_patient(transaction, patient)
-        return Situation(patient, checks, followers, is_stopped, items, 0, dict(self.lines), [GENERAL])
+            items, restored_ms = inbox.of_patient(transaction, patient), inbox.restored_ms(transaction)
+        return Situation(
+            patient, checks, followers, is_stopped, items, restored_ms, dict(self.lines), [GENERAL]
+        )
 
     def predicted(self, person):
         return SimpleNamespace(
@@ -201,6 +203,25 @@ async def test_a_correction_reopens_its_item_but_a_repair_and_a_transfer_do_not(
         True,
         [("7 mmol/L", "corrected")],
     )
+
+
+async def test_a_repair_that_replaces_a_resource_gives_no_item(practice):
+    practice.do(following.end, ADA, following.REGISTRATION)
+    converted = await practice.receive(result(NOW, 7, "HH"))
+    practice.do(following.start, FAMILY_DOCTOR)
+    practice.anchor({"resourceType": "Observation"}, replaces=converted, deleted=True)
+    await practice.receive(result(NOW, 7, "HH"))
+    assert practice.items() == []
+
+
+async def test_after_a_restore_the_writer_finds_its_critical_results_again(practice):
+    practice.do(following.end, ADA, following.REGISTRATION)
+    record_id = practice.anchor(result(NOW, 7, "HH"), author=PRACTICE)
+    practice.do(inbox.finish_check, inbox.Check(ADA, record_id.hex(), NOW_MS))
+    for hook in inbox.SCHEMA.restore_hooks:
+        practice.do(hook, False)
+    await practice.checker.check(ADA)
+    assert practice.kinds(b"", inbox.ALL_CLINICIANS) == ["result!"]
 
 
 async def test_a_result_that_was_corrected_before_its_check_is_not_lost(practice):

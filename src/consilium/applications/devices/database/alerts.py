@@ -465,6 +465,14 @@ def open_alerts(transaction: DatabaseTransaction) -> list[StoredAlert]:
     return [details.alert for details in _select(transaction, tables.ALERTS.c.state.in_(OPEN))]
 
 
+def unanswered(transaction: DatabaseTransaction, limit: int) -> list[StoredAlert]:
+    """Return at most `limit` of the alerts that nobody has answered, in no particular order."""
+    query = (
+        sa.select(tables.ALERTS.c.details).where(tables.ALERTS.c.state.in_(("due", "flagged"))).limit(limit)
+    )
+    return [transaction.unpack(row.details, _AlertDetails).alert for row in transaction.execute(query).all()]
+
+
 def due(transaction: DatabaseTransaction) -> list[StoredAlert]:
     """Return the alerts that still have to be submitted to the ledger, oldest first."""
     return [details.alert for details in _select(transaction, tables.ALERTS.c.state == "due")]

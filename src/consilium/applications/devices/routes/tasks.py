@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from consilium.database import Database
 
 CODE_SYSTEM: Final = "urn:consilium:task"
+INBOX_ALERTS_MAX: Final = 500
 STATUSES: Final = {"due": "requested", "flagged": "requested", "answered": "accepted", "closed": "completed"}
 
 
@@ -60,11 +61,10 @@ async def _find_task(database: Database, alert_id: bytes) -> StaffTask | None:
 
 async def _unanswered_alerts(context: JobContext, _: bytes) -> list[PendingWork]:
     async with DeviceDatabase(context.database) as device_database:
-        open_alerts = await device_database.ask(alerts.open_alerts)
+        open_alerts = await device_database.ask(partial(alerts.unanswered, limit=INBOX_ALERTS_MAX))
     return [
         PendingWork(alert.id.hex(), alert.person, alert.rule, alert.flagged_ms or alert.last_ms, "#/alerts")
         for alert in open_alerts
-        if STATUSES[alert.state] == "requested"
     ]
 
 
