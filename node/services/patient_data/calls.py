@@ -9,7 +9,7 @@ import msgspec
 
 from consilium.appkit import plugins
 from consilium.appkit.patient_calls import PatientCall, PatientRequest
-from consilium.client.operations.consent import filing
+from consilium.client.operations.consent import filing, followers
 from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.client.rpc.patient_call_format import Call
 from consilium.contracts.custody import managed
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 PURPOSE: Final = "PATRQT"
 """The purpose under which a representative also reads the chart, so that both appear as one opening."""
+REFERRALS_SERVICE: Final = "referrals"
 
 
 def run(
@@ -79,6 +80,14 @@ def _declaration(
         from consilium.node.services.patient_data import filing_choices
 
         return filing_choices.CALLS.get(call.name), filing_choices.SCHEMAS
+    if call.application == followers.SERVICE:
+        from consilium.node.services.patient_data import follower_calls
+
+        return follower_calls.CALLS.get(call.name), follower_calls.SCHEMAS
+    if call.application == REFERRALS_SERVICE:
+        from consilium.node.services.patient_data import referrals
+
+        return referrals.CALLS.get(call.name), referrals.SCHEMAS
     if all(contract.name != call.application for contract in rules.in_force(state, time_ms)):
         return None, ()
     declared_call = plugins.patient_calls(call.application).get(call.name)

@@ -1,9 +1,11 @@
-"""`consilium preferences`: a patient's choices about emergencies, defaults and chart entries."""
+"""`consilium preferences`: a patient's choices about emergencies, defaults, chart entries and notices."""
 
 from __future__ import annotations
 
 from enum import StrEnum
 from typing import Annotated, Any
+
+import msgspec
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
@@ -12,7 +14,7 @@ from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, sheet
 from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import committed, person, signed, unsigned
-from consilium.client.operations.consent import filing, preferences
+from consilium.client.operations.consent import filing, followers, preferences
 from consilium.client.session import Session
 from consilium.contracts.people.preferences import DEFAULTS, PREFERENCES, Preferences
 from consilium.ledger.errors import Refused
@@ -102,6 +104,41 @@ async def filing_(
         declined = await filing.declined(session, institution)
     text = f"the institution leaves out: {', '.join(declined) or 'nothing'}"
     return Answer({"institution": institution.hex(), "declined": declined}, text)
+
+
+@app.command(
+    "followers",
+    epilog=example(
+        "consilium preferences followers --node demo/node-0 --wallet ada.wallet --institution 7e1a… --stop"
+    ),
+)
+@signed(by=person)
+async def followers_(
+    session: Session,
+    institution: Annotated[
+        bytes, option("--institution ID", "The hospital or practice.", parser=identity_id)
+    ],
+    stop: Annotated[bool, option("--stop", "Stop the notices, even those of critical results.")] = False,
+    resume: Annotated[bool, option("--resume", "Allow the notices again.")] = False,
+) -> Answer:
+    """Show who at an institution gets notices of your admissions and results, or stop or resume the notices."""
+    if stop and resume:
+        raise Refused("cli.bad_value", "give either --stop or --resume")
+    if stop or resume:
+        following = await followers.change(session, institution, is_stopped=stop)
+    else:
+        following = await followers.show(session, institution)
+    lines = [
+        f"{follower.clinician or 'the care team'}: {follower.reason}" for follower in following.followers
+    ]
+    if following.stopped_ms is not None:
+        lines.append("The notices are stopped: nobody there is told of other institutions' critical results.")
+    json_output = {
+        "institution": institution.hex(),
+        "followers": msgspec.to_builtins(following.followers),
+        "stopped_ms": following.stopped_ms,
+    }
+    return Answer(json_output, "\n".join(lines) or "Nobody at the institution follows you.")
 
 
 def _value(patient_preferences: Preferences) -> dict[str, Any]:
