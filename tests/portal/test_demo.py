@@ -74,7 +74,7 @@ FIRST_SCREENS = {
 """For each role, its first page and an element that the page has only if the sample data is there."""
 MENUS = {
     "doctor": [
-        "Patients",
+        "Today",
         "Appointments",
         "Messages",
         "Prescribe",

@@ -125,7 +125,7 @@ class BrowserJourney:
 
     async def book_and_check_in(self) -> None:
         desk = await self.log_in(RECEPTIONIST)
-        await expect(desk.locator("#navigation").get_by_role("link", name="Patients")).to_be_visible()
+        await expect(desk.locator("#navigation").get_by_role("link", name="Today")).to_be_visible()
         await desk.get_by_label("Find a patient").fill("alv")
         await press(desk, "Search")
         await desk.get_by_role("button", name="Maria Alvarez").click()

@@ -16,6 +16,14 @@ const LOOK_MS = 400;
  */
 export async function record(fhir, note, purpose) {
   const { location } = await fhir.ask("POST", note.resourceType, { resource: note });
+  return isAnchored(fhir, location, purpose);
+}
+
+/**
+ * Waits a little until the ledger has a written resource, and returns whether it has. Refuses where the ledger does.
+ * @param {import("./fhir.js").Fhir} fhir @param {string | null} location @param {string} [purpose] for which the chart is open
+ */
+export async function isAnchored(fhir, location, purpose) {
   const headers = purpose ? { "Purpose-Of-Use": purpose } : {};
   for (const end = Date.now() + ANCHORED_MS; location && Date.now() < end; await pause(LOOK_MS)) {
     const said = await fhir.get(`${location.replace(/\/_history\/.*$/, "")}/$anchor`, {}, headers).catch(() => null);

@@ -81,13 +81,16 @@ class Portal extends Part {
   async #finishStaffLogin(): Promise<void> {
     let tokens: Tokens | undefined;
     try {
-      const [{ comeBack }, { Shift: StaffLogin }, { staffPages }] = await Promise.all([
-        import("./shift/login.js"), import("./shift/shift.js"), import("./shift/staff-pages.ts"), import("./place.ts"),
+      const [{ comeBack }, { Shift: StaffLogin }, { staffPages }, { countWatcherOf }] = await Promise.all([
+        import("./shift/login.js"), import("./shift/shift.js"), import("./shift/staff-pages.ts"), import("./inbox/counts.ts"), import("./place.ts"),
       ]);
       tokens = (await comeBack()) as Tokens;
       const shift = await StaffLogin.begin(tokens);
       this.pages = await staffPages(shift);
       [this.shift, this.session] = [shift, shift.session];
+      const watcher = countWatcherOf(shift);
+      watcher.addEventListener("change", () => this.shift === shift && (this.counts = watcher.byPage));
+      void watcher.watch(() => this.shift === shift);
       this.#restartIdleTimer();
       void this.#focusHeading();
     } catch (error) {
@@ -239,7 +242,7 @@ class Portal extends Part {
   #footer(): TemplateResult {
     const publicLinks = this.pages.filter((page) => page.section === "public" && !page.isHidden).map(({ name }) => html`<a href="#/${name}">${t(`${name}.nav`)}</a>`);
     return html`<footer class="end">
-      <p>${publicLinks.length ? publicLinks : t(this.route.link === null ? "shell.promise" : "open.promise")}</p>
+      <p>${publicLinks.length || this.shift ? publicLinks : t(this.route.link === null ? "shell.promise" : "open.promise")}</p>
       <label>${t("shell.language")}
         <select @change=${(event: Event) => setLanguage((event.target as HTMLSelectElement).value)}>
           ${Object.entries(LANGUAGES).map(([code, name]) => html`<option value=${code} lang=${code} ?selected=${code === language()}>${name}</option>`)}

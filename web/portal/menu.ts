@@ -10,7 +10,7 @@ import { icon } from "./parts/icons.ts";
 import { has, number, t } from "./parts/language.js";
 import { Part } from "./parts/part.js";
 
-/** For each menu entry, the number of items that wait for the user. */
+/** The number of items that wait for the user, by menu entry for a patient, and by page for staff. */
 export type Counts = Record<string, number>;
 
 /** The entries of a patient's tab bar. The drawer has all entries. */
@@ -24,8 +24,8 @@ const ICONS: Record<string, string> = {
 const entryOf = (page: Listed): string => page.group ?? page.name;
 const labelOf = (page: Listed): string => t(has(`menu.${page.group}`) ? `menu.${page.group}` : `${page.name}.nav`);
 const iconOf = (page: Listed): TemplateResult => icon(ICONS[entryOf(page)] ?? entryOf(page));
-const pageLink = (page: Listed, current: Listed): TemplateResult =>
-  html`<a href="#/${page.name}" aria-current=${page === current ? "page" : "false"}>${t(`${page.name}.nav`)}</a>`;
+const pageLink = (page: Listed, current: Listed, countId?: string): TemplateResult =>
+  html`<a href="#/${page.name}" aria-describedby=${countId ?? nothing} aria-current=${page === current ? "page" : "false"}>${t(`${page.name}.nav`)}</a>`;
 
 /** Returns the visible pages of each menu entry, in the order of the menu. */
 const entriesOf = (pages: Listed[]): Listed[][] => [...Map.groupBy(pages.filter((page) => !page.isHidden && page.section !== "public"), entryOf).values()];
@@ -56,7 +56,9 @@ class Navigation extends Part {
   override render(): TemplateResult {
     const entries = entriesOf(this.pages);
     const tabs = this.isStaff ? [] : entries.filter(([first]) => TAB_BAR.includes(entryOf(first)));
-    const drawerCount = entries.filter((entry) => !tabs.includes(entry)).reduce((sum, [first]) => sum + (this.counts[entryOf(first)] ?? 0), 0);
+    // The count of the staff's start page includes the other pages' counts.
+    const drawerCount = this.isStaff ? Math.max(0, ...entries.flat().map((page) => this.#countOf(page)))
+      : entries.filter((entry) => !tabs.includes(entry)).reduce((sum, [first]) => sum + this.#countOf(first), 0);
     return html`<nav id="navigation" class="side-menu" aria-label=${t("shell.menu")}><div>${this.#menu(entries, "side")}</div></nav>
       <nav class=${this.isStaff ? "menu-toggle" : "tab-bar"} aria-label=${t("shell.menu")}>
         ${tabs.map(([first]) => this.#entry(first, "tab"))}
@@ -77,13 +79,22 @@ class Navigation extends Part {
       if (!this.isStaff || pages.length === 1) return this.#entry(first, idPrefix);
       const id = `${idPrefix}-${entryOf(first)}`;
       return html`<div class="menu-group" role="group" aria-labelledby=${id}><p id=${id}>${iconOf(first)}${labelOf(first)}</p>
-        ${pages.map((page) => pageLink(page, this.current))}</div>`;
+        ${pages.map((page) => this.#groupEntry(page, idPrefix))}</div>`;
     });
+  }
+
+  #countOf(page: Listed): number {
+    return this.counts[this.isStaff ? page.name : entryOf(page)] ?? 0;
+  }
+
+  #groupEntry(page: Listed, idPrefix: string): TemplateResult {
+    const [id, count] = [`${idPrefix}-${page.name}-count`, this.#countOf(page)];
+    return html`<div class="menu-entry">${pageLink(page, this.current, count ? id : undefined)}${this.#badge(id, count)}</div>`;
   }
 
   #entry(page: Listed, idPrefix: string): TemplateResult {
     const entry = entryOf(page);
-    const [id, count] = [`${idPrefix}-${entry}-count`, this.counts[entry] ?? 0];
+    const [id, count] = [`${idPrefix}-${entry}-count`, this.#countOf(page)];
     const state = page === this.current ? "page" : entry === entryOf(this.current) ? "true" : "false";
     return html`<div class="menu-entry"><a href="#/${page.name}" aria-current=${state} aria-describedby=${count ? id : nothing}>
       ${iconOf(page)}<span>${labelOf(page)}</span></a>${this.#badge(id, count)}</div>`;

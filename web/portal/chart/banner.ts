@@ -3,6 +3,7 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { distinct } from "../../clinical/elements.ts";
 import type { Banner } from "../../clinical/index.ts";
+import { currentStays } from "../../clinical/stays.ts";
 import { t } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import type { ChartSource } from "../records/source.ts";
@@ -86,6 +87,13 @@ function criticalResults({ chart }: ChartContext): Markup {
     html`<span class="badge critical"><bdi>${series.title}</bdi> <bdi>${latest(series).readable}</bdi>, ${latest(series).date.day}</span> `));
 }
 
+function admissions(context: ChartContext): Markup {
+  const stays = context.audience === "clinician" && !context.chart.banner.deceased ? currentStays(context.chart.category("encounters"), Date.now()) : [];
+  if (!stays.length) return nothing;
+  return group(t("chart.admitted"), stays.map(({ source, date, recorded, confirmed, title }) => html`<bdi class="badge ${confirmed ? "warning" : "doubtful"}" title=${title}
+    >${t("chart.admittedAt", { institution: context.sourceName(source), date: (date ?? recorded).day })}${confirmed ? nothing : ` (${t("records.unconfirmed")})`}</bdi> `));
+}
+
 function otherIdentity({ otherNames, identifiers }: Identity): Markup {
   const others = identifiers.slice(IDENTIFIERS_SHOWN);
   if (!others.length && !otherNames.length) return nothing;
@@ -94,7 +102,7 @@ function otherIdentity({ otherNames, identifiers }: Identity): Markup {
     ${others.map((identifier) => html`<li>${identifierText(identifier)}</li>`)}</ul></details>`;
 }
 
-/** Renders the flags, allergies and implants that follow the name. */
+/** Renders the flags, allergies, critical results, current admissions and implants that follow the name. */
 export function alertBar(context: ChartContext, identity = identityOf(context)): TemplateResult {
   const { banner } = context.chart;
   const { flags, devices, warnings } = banner;
@@ -102,6 +110,7 @@ export function alertBar(context: ChartContext, identity = identityOf(context)):
       ${flags.length || warnings.length ? group(t("chart.flags"), [flags.map((item) => chip(context, item, "critical")), badges(warnings)]) : nothing}
       ${allergies(context)}
       ${criticalResults(context)}
+      ${admissions(context)}
       ${devices.length ? group(t("chart.devices"), devices.map((item) => chip(context, item, "info"))) : nothing}</dl>
     ${context.audience === "clinician" ? otherIdentity(identity) : nothing}</div>`;
 }

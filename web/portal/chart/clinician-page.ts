@@ -5,6 +5,7 @@ import { repeat } from "lit/directives/repeat.js";
 import { Staffroom } from "../../client/staffroom.js";
 import "../care-plans/panel.ts";
 import "../family/chart-notice.ts";
+import "../inbox/following-panel.ts";
 import { successCallout } from "../parts/callout.ts";
 import { recordedDay, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
@@ -21,7 +22,7 @@ import "./decision-support.ts";
 import "./emergency-banner.ts";
 import { type ChartAction, type ChartExtension, type ChartPage, loadExtensions, type PanelValues } from "./extensions.ts";
 import "./new-entry.ts";
-import { takePanel } from "./open-chart.ts";
+import { RECORDS_PANEL, takePanel } from "./open-chart.ts";
 import "./view.ts";
 
 class ClinicianPage extends Part implements ChartPage {
@@ -34,6 +35,9 @@ class ClinicianPage extends Part implements ChartPage {
   /** The name under which the patient was last added to the handover list. */
   #attendedName: string | null = null;
   #chartName = "";
+  /** It is null if this is the reader's first visit, and undefined until the gateway has answered. */
+  #lastVisitMs: number | null | undefined;
+  #inboxRecordIds: string[] = [];
   #extensions: ChartExtension[] = [];
   #extensionError: unknown;
   /** The values of the open panels by their action's id, in the order in which they were opened. */
@@ -66,7 +70,8 @@ class ClinicianPage extends Part implements ChartPage {
     if (!idIn(id)) return location.replace("#/patients");
     this.#source = clinicianSource(this.shift, idIn(id), purpose.toUpperCase());
     const panel = takePanel(this.shift, this.patient);
-    if (panel) this.#panels.set(panel.id, panel.values);
+    if (panel?.id === RECORDS_PANEL) this.#inboxRecordIds = panel.values.records.split(",").filter(Boolean);
+    else if (panel) this.#panels.set(panel.id, panel.values);
     void this.#extend();
   }
 
@@ -102,7 +107,7 @@ class ClinicianPage extends Part implements ChartPage {
     return { name, born: born && recordedDay(born), sex: sex && t(`person.sex.${sex}`), numbers };
   }
 
-  /** Names the browser tab after the patient, and adds them to the shift's handover list. */
+  /** Names the browser tab after the patient, adds them to the shift's handover list, and learns of the last visit. */
   #identify(): void {
     const source = this.#source;
     if (!source || !this.isConnected) return;
@@ -110,7 +115,10 @@ class ClinicianPage extends Part implements ChartPage {
     entitle(person);
     if (source.loading || !source.scope || source.access !== "open" || person.name === this.#attendedName) return;
     this.#attendedName = person.name;
-    new Staffroom(this.shift.fhir).attend(person, source.purpose).catch(() => {}); // The chart works without the handover list.
+    new Staffroom(this.shift.fhir).attend(person, source.purpose).then(({ last_visit_ms: lastVisitMs }) => {
+      if (this.#lastVisitMs === undefined) this.#lastVisitMs = lastVisitMs ?? null;
+      this.requestUpdate();
+    }, () => {}); // The chart works without the handover list, and then marks nothing as new.
   }
 
   #described = ({ detail }: CustomEvent<PortalChart>): void => {
@@ -139,8 +147,11 @@ class ClinicianPage extends Part implements ChartPage {
     const cards: ChartAction = {
       id: "cards", label: t("chart.cards"), isHidden: true, panel: () => html`<cs-decision-support .chart=${this}></cs-decision-support>`,
     };
+    const following: ChartAction = {
+      id: "following", label: t("chart.following"), isHidden: true, panel: () => html`<cs-following-panel .chart=${this}></cs-following-panel>`,
+    };
     // A role that shows only part of the chart cannot write to it, declare an emergency or use a wider consent.
-    return [...(rolePurpose ? [] : [note, ...entries, plans, cards]), ...added];
+    return [...(rolePurpose ? [] : [note, ...entries, plans, cards, following]), ...added];
   }
 
   /** Whether the role opens no chart but has an action in it, as a receptionist who books appointments does. */
@@ -167,12 +178,12 @@ class ClinicianPage extends Part implements ChartPage {
       ${successCallout(this.#confirmation, "chart-confirmation")}`;
   }
 
-  /** The banner has no room for another button, so links below it open the care plans and decision support. */
+  /** The banner has no room for another button, so links below it open the care plans, decision support and the followers. */
   #panelLinks(): unknown {
     if (!this.#actions().some(({ id, isHidden }) => id === "note" && !isHidden)) return nothing;
     const link = (id: string, label: string): TemplateResult =>
       html`<button class="link" id="action-${id}" aria-expanded=${this.#panels.has(id)} @click=${() => this.openPanel(id)}>${label}</button>`;
-    return html`<div class="panel-links">${link("plans", t("chart.plans"))}${link("cards", t("chart.cards"))}</div>`;
+    return html`<div class="panel-links">${link("plans", t("chart.plans"))}${link("cards", t("chart.cards"))}${link("following", t("chart.following"))}</div>`;
   }
 
   /** Renders the open panels. They are keyed and keep their order, so a video call continues while another panel opens. */
@@ -192,6 +203,7 @@ class ClinicianPage extends Part implements ChartPage {
     const additions = {
       actions: this.#buttons(actions), warning: html`<cs-emergency-banner .source=${source}></cs-emergency-banner>`,
       notice: this.#notices(), side: this.#sidePanels(actions), itemActions: this.#itemActions, hasOnlyPanels: this.#hasOnlyPanels,
+      lastVisitMs: this.#lastVisitMs ?? undefined, inboxRecordIds: this.#inboxRecordIds,
     };
     return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${additions}
       @described=${this.#described}></cs-chart-view>`;

@@ -29,6 +29,8 @@ export interface ChartContext {
   isStatic: boolean;
   /** True if the reader has hidden sensitive records, so that no list can claim to be complete. */
   hidesSensitive: boolean;
+  /** When the reader last opened this chart. Lines mark the records that the ledger received later. */
+  lastVisitMs?: number;
   sourceName(id: string): string;
   /** Renders the buttons that applications add to a line of a reconciled list. */
   itemActions?: (item: PortalItem) => unknown;
@@ -37,6 +39,9 @@ export interface ChartContext {
 const audienceOf = ({ reader }: ChartSource): Audience => (["patient", "representative", "relative"].includes(reader) ? "patient" : "clinician");
 
 export const isSensitive = (record: SourceRecord): boolean => record.categories.length > 0;
+
+export const isNew = ({ lastVisitMs }: ChartContext, entry?: PortalEntry): boolean =>
+  lastVisitMs !== undefined && entry !== undefined && entry.record.recordedMs > lastVisitMs;
 
 /** Describes records for the reader of a source. */
 export function contextOf(source: ChartSource, records: readonly PortalRecord[], hidesSensitive: boolean): ChartContext {

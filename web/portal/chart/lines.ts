@@ -6,7 +6,7 @@ import { html, nothing, type TemplateResult } from "lit";
 import { listedEntries, stringifyFhir, type ClinicalDate, type Interpretation, type ResultRow, type Warning } from "../../clinical/index.ts";
 import { t } from "../parts/language.js";
 import { categoryLabel } from "../records/labels.ts";
-import type { ChartContext, PortalEntry, PortalItem } from "./context.ts";
+import { type ChartContext, isNew, type PortalEntry, type PortalItem } from "./context.ts";
 
 export type Markup = TemplateResult | typeof nothing;
 
@@ -44,6 +44,10 @@ function provenance(context: ChartContext, entry: PortalEntry, sources: string[]
   return html`${date} · <bdi class="source">${sources.map((id) => context.sourceName(id)).join(", ")}</bdi>`;
 }
 
+/** Marks a line if one of its records is new since the reader's last visit. */
+export const newBadge = (context: ChartContext, entries: (PortalEntry | undefined)[]): Markup =>
+  (entries.some((entry) => isNew(context, entry)) ? html` <span class="badge new">${t("chart.new")}</span>` : nothing);
+
 function sensitiveBadges(entries: PortalEntry[]): TemplateResult[] {
   const labels = new Set(entries.map((entry) => categoryLabel(entry.record)).filter(Boolean));
   return [...labels].map((text) => html` <span class="badge private">${text}</span>`);
@@ -55,7 +59,7 @@ export function entryHeading(context: ChartContext, entry: PortalEntry): Templat
   const isFlagged = warnings.some((warning) => warning.code === "result");
   return html`<span class="headline"><bdi class="name-of ${voided ? "voided" : ""}">${title}</bdi>
       ${value ? html`<bdi class="value ${voided ? "voided" : levelClass(interpretation)}">${value}</bdi>` : nothing}
-      ${isFlagged || voided ? nothing : flag(interpretation)}${badges(warnings)}${sensitiveBadges([entry])}</span>
+      ${isFlagged || voided ? nothing : flag(interpretation)}${badges(warnings)}${sensitiveBadges([entry])}${newBadge(context, [entry])}</span>
     ${referenceRange ? html`<span class="meta">${t("chart.range")}: <bdi>${referenceRange}</bdi></span>` : nothing}
     <span class="meta">${typeLabel === title ? nothing : html`${typeLabel} · `}${provenance(context, entry, [entry.source], true)}</span>`;
 }
@@ -65,7 +69,7 @@ export function itemHeading(context: ChartContext, item: PortalItem): TemplateRe
   const sources = [...new Set([item.source, ...item.sources])];
   const count = listedEntries(item).length;
   const lacksDosage = item.entry.category === "medications" && !item.entry.negated && item.entries.every((entry) => !entry.value);
-  return html`<span class="headline"><bdi class="name-of">${item.title}</bdi>${badges(item.warnings)}${sensitiveBadges(item.entries)}</span>
+  return html`<span class="headline"><bdi class="name-of">${item.title}</bdi>${badges(item.warnings)}${sensitiveBadges(item.entries)}${newBadge(context, item.entries)}</span>
     ${item.value ? html`<bdi class="value">${item.value}</bdi>` : lacksDosage ? html`<span class="soft">${t("chart.noDosage")}</span>` : nothing}
     <span class="meta">${provenance(context, item.entry, sources, false)}${count > 1
       ? html` · ${t("chart.entries", { count })}` : nothing}</span>`;

@@ -1,12 +1,15 @@
-// The chart's panels that order a test, or add vital signs, an allergy or a problem. They write through the FHIR endpoint, as a note does.
+// The chart's panels that order a test, refer the patient, or add vital signs, an allergy or a problem. They write through the FHIR endpoint, as a note does.
 
 import { html, nothing } from "lit";
 import { record } from "../../client/notes.js";
 import { type Field, form, type FormValues } from "../parts/form.ts";
-import { t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
+import "../parts/refusal.js";
+import { addressed, authorOf, letterCategories, letterField, loadRecipients, newIdentifier, type Recipient, recipientField, recordAll, type Resource } from "../referrals/resources.ts";
+import { t } from "../referrals/texts.ts";
 import { measurementFields } from "../uploads/forms.ts";
 import { observation } from "../uploads/resources.ts";
+import { chosenMeta } from "../work/note-categories.ts";
 import type { ChartPage } from "./extensions.ts";
 
 const HL7 = "http://terminology.hl7.org/CodeSystem/";
@@ -14,11 +17,12 @@ const NAME_CHARS_MAX = 200;
 /** The LOINC codes of common laboratory tests. */
 const TESTS = ["58410-2", "51990-0", "24325-3", "24331-1", "4548-4", "3016-3", "1988-5", "6301-6", "24356-8"];
 const LABORATORY = { coding: [{ system: "http://snomed.info/sct", code: "108252007", display: "Laboratory procedure" }] };
+const REFERRAL = { coding: [{ system: "http://snomed.info/sct", code: "3457005", display: "Patient referral" }] };
 
 type Values = Record<string, string>;
 /** `resource` receives the references to the patient and the clinician, and the time. */
 interface EntryKind {
-  fields(values: Values): Field[];
+  fields(values: Values, recipients: Recipient[]): Field[];
   resource(values: Values, patient: object, author: object, now: string): object;
 }
 
@@ -29,14 +33,21 @@ const choiceField = (name: string, type: "select" | "radios", codes: string[], v
 
 const KINDS: Record<string, EntryKind> = {
   order: {
-    fields: ({ test }) => [choiceField("test", "select", [...TESTS, "other"]), ...(test === "other" ? [textField("service")] : []),
-      choiceField("priority", "radios", ["routine", "urgent"], "routine"), textField("reason", true)],
+    fields: ({ test, recipient }, recipients) => [choiceField("test", "select", [...TESTS, "other"]), ...(test === "other" ? [textField("service")] : []),
+      choiceField("priority", "radios", ["routine", "urgent"], "routine"), textField("reason", true),
+      recipientField(recipients, true), ...(recipient ? [letterField(t("referral.letter"), true)] : [])],
     resource: ({ test, service, priority, reason }, subject, requester, authoredOn) => ({
       resourceType: "ServiceRequest", status: "active", intent: "order", priority, subject, requester, authoredOn,
       ...(test === "other" ? { code: { text: service } }
         : { category: [LABORATORY], code: { coding: [{ system: "http://loinc.org", code: test }], text: t(`entry.test.${test}`) } }),
       ...(reason && { reasonCode: [{ text: reason }] }),
     }),
+  },
+  refer: {
+    fields: (_, recipients) => [recipientField(recipients, false), { name: "specialty", label: t("referral.specialty"), maxLength: NAME_CHARS_MAX },
+      choiceField("priority", "radios", ["routine", "urgent"], "routine"), letterField(t("referral.letter"))],
+    resource: ({ specialty, priority }, subject, requester, authoredOn) =>
+      ({ resourceType: "ServiceRequest", status: "active", intent: "order", priority, subject, requester, authoredOn, category: [REFERRAL], code: { text: specialty } }),
   },
   vitals: {
     fields: (values) => measurementFields(values, {}),
@@ -60,37 +71,55 @@ const KINDS: Record<string, EntryKind> = {
 };
 
 class NewEntry extends Part {
-  static override properties = { values: { state: true } };
+  static override properties = { values: { state: true }, recipients: { state: true }, problem: { state: true } };
   declare chart: ChartPage;
-  declare panel: "order" | "entry";
+  declare panel: "order" | "refer" | "entry";
   declare values: Values | undefined;
+  declare recipients: Recipient[] | undefined;
+  declare problem: unknown;
   /** The resources by their form's values. A retry sends the same bytes, which the endpoint records only once. */
-  readonly #sent = new Map<string, object>();
+  readonly #sent = new Map<string, Resource[]>();
+
+  override firstUpdated(): void {
+    if (this.panel !== "entry") void this.#loadRecipients();
+  }
+
+  async #loadRecipients(): Promise<void> {
+    try {
+      [this.recipients, this.problem] = [await loadRecipients(this.chart.shift.session), null];
+    } catch (error) {
+      this.problem = error;
+    }
+  }
 
   get #kind(): EntryKind | undefined {
-    return KINDS[this.panel === "order" ? "order" : this.values?.kind ?? ""];
+    return KINDS[this.panel === "entry" ? this.values?.kind ?? "" : this.panel];
   }
 
   async #record(values: Values): Promise<void> {
     const { shift, source, patient, encounter } = this.chart;
-    const author = { reference: `Practitioner/${shift.practitioner}`, ...(shift.name && { display: shift.name }) };
-    const key = JSON.stringify(values);
-    const resource = this.#sent.get(key) ?? {
-      ...this.#kind?.resource(values, { reference: `Patient/${patient}` }, author, new Date().toISOString()),
-      identifier: [{ system: "urn:ietf:rfc:3986", value: `urn:uuid:${crypto.randomUUID()}` }], ...(encounter && { encounter }),
-    };
-    this.#sent.set(key, resource);
-    const isAnchored = await record(shift.fhir, resource, source.purpose);
+    const recipient = this.recipients?.find(({ value }) => value === values.recipient);
+    const letterMeta = values.letter ? await chosenMeta(this, values.letter) : undefined;
+    const key = JSON.stringify([values, letterMeta]);
+    const resource = {
+      ...this.#kind?.resource(values, { reference: `Patient/${patient}` }, authorOf(shift), new Date().toISOString()),
+      identifier: newIdentifier(), ...(encounter && { encounter }),
+    } as Resource;
+    const resources = this.#sent.get(key) ?? (recipient ? addressed(shift, resource, recipient, values.letter ?? "", letterMeta) : [resource]);
+    this.#sent.set(key, resources);
+    const isAnchored = await (recipient ? recordAll(shift, resources, source.purpose) : record(shift.fhir, resources[0], source.purpose));
     void source.refresh();
-    this.chart.closePanel(this.panel, t(isAnchored ? `${this.panel}.recorded` : "entry.later"));
+    this.chart.closePanel(this.panel, t(!isAnchored ? "entry.later" : recipient ? "referral.placed" : `${this.panel}.recorded`));
   }
 
   override render(): unknown {
-    const kindField = this.panel === "order" ? [] : [choiceField("kind", "radios", ["vitals", "allergy", "problem"])];
-    const fields = [...kindField, ...(this.#kind?.fields(this.values ?? {}) ?? [])];
+    const kindField = this.panel === "entry" ? [choiceField("kind", "radios", ["vitals", "allergy", "problem"])] : [];
+    const fields = [...kindField, ...(this.#kind?.fields(this.values ?? {}, this.recipients ?? []) ?? [])];
     const read = (values: FormValues): Values => Object.fromEntries(fields.map(({ name }) => [name, values.text(name)]));
-    return html`${this.chart.source.hasWriteBasis ? nothing : html`<p class="chart-notice">${t("entry.unconfirmed")}</p>`}
-      ${form({ fields, button: t(`${this.panel}.record`), change: (values) => (this.values = read(values)), submit: (values) => this.#record(read(values)) })}`;
+    const extra = fields.some(({ name }) => name === "letter") ? letterCategories(this.chart.shift, this.values?.letter ?? "") : nothing;
+    return html`<cs-refusal .error=${this.problem} .retry=${() => this.#loadRecipients()}></cs-refusal>
+      ${this.chart.source.hasWriteBasis ? nothing : html`<p class="chart-notice">${t("entry.unconfirmed")}</p>`}
+      ${form({ fields, extra, button: t(`${this.panel}.record`), change: (values) => (this.values = read(values)), submit: (values) => this.#record(read(values)) })}`;
   }
 }
 customElements.define("cs-new-entry", NewEntry);

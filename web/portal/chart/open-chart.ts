@@ -2,6 +2,9 @@
 
 import type { PanelValues } from "./extensions.ts";
 
+/** This id opens no side panel. The summary then starts with the records whose ids the value `records` lists, separated by commas. */
+export const RECORDS_PANEL = "records";
+
 const pendingPanels = new WeakMap<object, { patient: string; id: string; values: PanelValues }>();
 
 /** Makes a patient's chart start with the panel of one of its actions, such as "prescribe". Call it before following a link there. */

@@ -7,7 +7,7 @@ import { t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import type { ChartContext, PortalChart } from "./context.ts";
 import { entryDetails } from "./entry.ts";
-import { badges, dateTime, flag, levelClass, shortFlag, type Markup } from "./lines.ts";
+import { badges, dateTime, flag, levelClass, newBadge, shortFlag, type Markup } from "./lines.ts";
 import "./trend.ts";
 
 const COLUMNS = ["test", "latest", "range", "date", "source", "previous"];
@@ -68,7 +68,7 @@ class ResultsTable extends Part {
   #test(series: Test): TemplateResult {
     const point = latest(series);
     const previous = series.points.at(-2);
-    return html`<tr data-record=${point.recordId}><th scope="row">${this.#toggle(series.key, html`<bdi>${series.title}</bdi>`)}</th>
+    return html`<tr data-record=${point.recordId}><th scope="row">${this.#toggle(series.key, html`<bdi>${series.title}</bdi>`)}${newBadge(this.context, [this.context.chart.entry(point.recordId)])}</th>
         <td class="latest">${pointValue(point)}</td>${rangeCell(point)}
         <td class="date">${dateTime(point.date)}</td><td class="source"><bdi>${this.context.sourceName(point.source)}</bdi></td>
         <td class="previous">${previous ? html`${pointValue(previous, shortFlag)}<br>${dateTime(previous.date)}` : nothing}</td></tr>

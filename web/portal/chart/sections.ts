@@ -3,8 +3,8 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { isDirective } from "../../clinical/directives.ts";
 import type { Category, Series } from "../../clinical/index.ts";
-import { has, t } from "../parts/language.js";
-import type { ChartContext, PortalEntry } from "./context.ts";
+import { has, moment, t } from "../parts/language.js";
+import { type ChartContext, isNew, type PortalEntry } from "./context.ts";
 import type { Markup } from "./lines.ts";
 import { availability, currentItems, entryList, itemLines, unconfirmedEntries, unconfirmedItems, type ListName } from "./lists.ts";
 import { byUrgency, confirmedSeries, latest, resultsTable } from "./results.ts";
@@ -92,6 +92,23 @@ export function summary(context: ChartContext, openTab: OpenTab): TemplateResult
     ? [[list("medications"), results, vitals, files], [list("allergies"), upcoming, list("problems"), flags, devices, list("immunizations"), family]]
     : [[list("medications"), upcoming, files, list("immunizations")], [list("allergies"), list("problems"), flags, devices, family], [results, vitals]];
   return html`<div class="columns">${columns.map((cards) => html`<div>${cards}</div>`)}</div>`;
+}
+
+/** Renders the records of the inbox item from which the reader came. */
+export function inboxRecords(context: ChartContext, recordIds: string[]): Markup {
+  if (!recordIds.length) return nothing;
+  const entries = recordIds.flatMap((recordId) => context.chart.entry(recordId) ?? []);
+  const isIncomplete = entries.length < recordIds.length && !context.source.loading;
+  return card(context, "fromInbox", html`${entryList(context, entries)}${isIncomplete ? html`<p class="empty">${t("chart.fromInbox.missing")}</p>` : nothing}`);
+}
+
+/** Counts the records that are new since the reader's last visit. The summary shows only some of them, so a button lists all. */
+export function newRecords(context: ChartContext, isListed: boolean, toggle: () => void): Markup {
+  const entries = context.chart.entries.filter((entry) => isNew(context, entry) && isClinical(entry));
+  if (!entries.length) return nothing;
+  return html`<p class="new-records">${t("chart.newSince", { count: entries.length, when: moment(context.lastVisitMs ?? 0) })}
+    <button class="link" aria-expanded=${isListed} @click=${toggle}>${t("chart.showNew")}</button></p>
+    ${isListed ? card(context, "newRecords", entryList(context, entries)) : nothing}`;
 }
 
 function results(context: ChartContext): TemplateResult {

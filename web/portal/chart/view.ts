@@ -8,7 +8,7 @@ import { SourceElement } from "../records/source-element.ts";
 import type { ChartSource } from "../records/source.ts";
 import { alertBar, identityBar, identityOf, limitsBar, type KnownIdentity } from "./banner.ts";
 import { contextOf, isSensitive, type ChartContext, type PortalItem, type PortalRecord } from "./context.ts";
-import { label, searchResults, section, summary, timeline, type Tab } from "./sections.ts";
+import { inboxRecords, label, newRecords, searchResults, section, summary, timeline, type Tab } from "./sections.ts";
 import { loadNames } from "./source-names.ts";
 
 export const TABS: Record<"clinician" | "patient", Tab[]> = {
@@ -38,12 +38,16 @@ export interface Additions {
   notice?: unknown;
   /** A message above every list of medications. */
   medicationNotice?: unknown;
+  /** When the reader last opened this chart. */
+  lastVisitMs?: number;
+  /** The records of the inbox item from which the reader came. The summary starts with them. */
+  inboxRecordIds?: string[];
 }
 
 export class ChartView extends SourceElement {
   static override properties: PropertyDeclarations = {
     tab: {}, hasTabs: { attribute: false }, known: { attribute: false }, extraRecords: { attribute: false }, additions: { attribute: false },
-    query: { state: true }, category: { state: true },
+    query: { state: true }, category: { state: true }, listsNewRecords: { state: true },
   };
 
   declare tab: Tab;
@@ -58,24 +62,27 @@ export class ChartView extends SourceElement {
   declare additions: Additions;
   declare query: string;
   declare category: Category | "";
+  declare listsNewRecords: boolean;
 
   #context!: ChartContext;
   #inputs: unknown[] = [];
 
   constructor() {
     super();
-    Object.assign(this, { tab: "summary", hasTabs: true, known: {}, extraRecords: NO_RECORDS, additions: {}, query: "", category: "" });
+    Object.assign(this, { tab: "summary", hasTabs: true, known: {}, extraRecords: NO_RECORDS, additions: {}, query: "", category: "", listsNewRecords: false });
   }
 
   /** Describes the records again only if they or the language have changed, because that is the slow step. */
   override willUpdate(): void {
     const { source, extraRecords } = this;
+    const { lastVisitMs } = this.additions;
+    if (this.#context && this.#context.lastVisitMs !== lastVisitMs) this.#context = { ...this.#context, lastVisitMs };
     const hidesSensitive = hidingSensitive.has(source);
     const inputs = [source, source.records, extraRecords, hidesSensitive, language(), this.additions.itemActions];
     if (inputs.every((input, index) => input === this.#inputs[index])) return;
     this.#inputs = inputs;
     const records = [...source.records, ...extraRecords];
-    this.#context = { ...contextOf(source, records, hidesSensitive), itemActions: this.additions.itemActions };
+    this.#context = { ...contextOf(source, records, hidesSensitive), itemActions: this.additions.itemActions, lastVisitMs };
     void this.#showNames(records);
     this.dispatchEvent(new CustomEvent("described", { detail: this.#context.chart }));
   }
@@ -142,7 +149,10 @@ export class ChartView extends SourceElement {
     const { tab, additions } = this;
     if (this.query.trim()) return searchResults(context, this.query);
     if (tab === "timeline") return timeline(context, this.category, (category) => (this.category = category));
-    if (tab === "summary") return html`${additions.medicationNotice}${summary(context, (next) => this.#open(next))}`;
+    if (tab === "summary") {
+      return html`${inboxRecords(context, additions.inboxRecordIds ?? [])}${newRecords(context, this.listsNewRecords, () => (this.listsNewRecords = !this.listsNewRecords))}
+        ${additions.medicationNotice}${summary(context, (next) => this.#open(next))}`;
+    }
     return html`${tab === "medications" ? additions.medicationNotice : nothing}${section(context, tab)}`;
   }
 

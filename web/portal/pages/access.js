@@ -21,6 +21,7 @@ import { classesBy } from "./sharing-facts.js";
 import { whatText } from "./sharing-words.js";
 
 /** Returns the names of the places where data was read, such as "messages and bills". */
+const NOTICE_SOURCES = ["notice", "inbox", "acknowledgement"];
 const sourcesText = (sources) => listed(sources.map((source) => (has(`access.source.${source}`) ? t(`access.source.${source}`) : t("access.source.other", { source }))));
 
 class AccessPage extends Page {
@@ -88,11 +89,14 @@ class AccessPage extends Page {
   #line(opening) {
     const { who, kind, purpose, emergency } = opening;
     const why = this.guests.has(who) ? t(this.apps.has(who) ? "access.app" : "access.link") : purpose ? purposeText(purpose) : "";
+    const notices = NOTICE_SOURCES.filter((source) => opening.sources.includes(source));
+    const otherSources = opening.sources.filter((source) => !notices.includes(source));
     const values = { who: name(this.session, who), why, records: t("access.records", { count: recordCount(opening) }),
-      what: sourcesText(opening.sources), times: t("access.times", { count: opening.count }) };
+      what: sourcesText(otherSources), times: t("access.times", { count: opening.count }) };
     return html`<li class=${emergency ? "emergency" : nothing}>
       ${emergency ? html`<strong>${t("access.emergency")}</strong>` : nothing}
-      <p>${sentence(`access.${kind}`, values)}</p>
+      ${notices.map((source) => html`<p>${sentence(`access.notice.${source}`, { who: name(this.session, who) })}</p>`)}
+      ${kind === "viewed" && !otherSources.length ? nothing : html`<p>${sentence(`access.${kind}`, values)}</p>`}
       ${emergency ? this.#emergency(emergency) : nothing}
       <small class="soft">${when(opening.timeMs)}${this.#details(opening).map((each) => html` · ${each}`)}</small>
     </li>`;
@@ -103,7 +107,7 @@ class AccessPage extends Page {
     const { who, kind, roles, bases, reasons, compartments, refusedCompartments, sources, refusedSources, ownRecords, automated } = opening;
     const isOther = who !== this.session.identity;
     const titles = Object.entries(roles).map(([role, title]) => (has(`access.role.${role}`) ? t(`access.role.${role}`) : title));
-    const applications = kind === "read" ? sources.filter((source) => !["chart", "name"].includes(source)) : [];
+    const applications = kind === "read" ? sources.filter((source) => !["chart", "name", ...NOTICE_SOURCES].includes(source)) : [];
     const refused = [refusedCompartments.length ? whatText(this.facts, refusedCompartments) : "", sourcesText(refusedSources)].filter(Boolean);
     return [
       titles.length ? t("access.role", { role: listed([...new Set(titles)]) }) : "",

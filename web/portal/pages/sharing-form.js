@@ -59,7 +59,7 @@ class Form extends Part {
     this.chosen = "";
     /** For which somebody asked, where it is not the usual one. */
     this.purpose = "";
-    /** Whether a clinician has requested the restricted documents and sensitive categories. */
+    /** Whether a clinician has requested the restricted documents and sensitive categories, or the compartments that a referral needs. @type {boolean | string[]} */
     this.wantsSensitive = false;
   }
 
@@ -100,14 +100,15 @@ class Form extends Part {
     const box = (one, checked) => html`<label class="check"><input type="checkbox" name="compartment" value=${one} ?checked=${checked}>
       ${begun(whatText({ ...facts, isOwn: false }, [one]))}</label>`;
     const sensitive = facts.isOwn ? facts.compartments.filter((one) => !facts.general.includes(one)) : [];
+    const isWanted = (one) => (Array.isArray(this.wantsSensitive) ? this.wantsSensitive.includes(one) : this.wantsSensitive);
     return html`<fieldset><legend>${t("sharing.form.what")}</legend>
       ${facts.general.map((one) => box(one, true))}
       <p class="soft">${t("sharing.form.letters")}</p>
-      ${sensitive.length ? html`<details ?open=${this.wantsSensitive}><summary>${t("sharing.form.sensitive")}</summary>
-        ${this.wantsSensitive ? html`<p>${t("sharing.form.requested")}</p>` : nothing}
-        ${sensitive.map((one) => box(one, this.wantsSensitive))}
+      ${sensitive.length ? html`<details ?open=${sensitive.some(isWanted)}><summary>${t("sharing.form.sensitive")}</summary>
+        ${this.wantsSensitive === true ? html`<p>${t("sharing.form.requested")}</p>` : nothing}
+        ${sensitive.map((one) => box(one, isWanted(one)))}
         <p class="soft">${t("sharing.form.unsorted")}</p></details>` : nothing}
-      ${this.wantsSensitive && !facts.isOwn ? html`<p>${t("sharing.form.requested.theirs")}</p>` : nothing}
+      ${this.wantsSensitive === true && !facts.isOwn ? html`<p>${t("sharing.form.requested.theirs")}</p>` : nothing}
     </fieldset>`;
   }
 

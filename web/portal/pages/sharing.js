@@ -1,6 +1,6 @@
 // Who may read the records: what the patient decided, what the network's rules allow beside that, and how both are changed.
 // `#/sharing/block/<id>` and `#/sharing/allow/<id>/<purpose>` come with the question for somebody already open.
-// `…/<purpose>/sensitive` also selects the restricted documents and sensitive categories.
+// `…/<purpose>/sensitive` also selects the restricted documents and sensitive categories. `…/<purpose>/<id>-<id>` selects only those compartments.
 
 import { html, nothing } from "lit";
 import { deny, grant, revoke } from "../../client/consents.js";
@@ -28,7 +28,7 @@ class Sharing extends Page {
     if (!isAsked) return;
     this.path = [];
     history.replaceState(null, "", "#/sharing"); // or going back would ask again
-    this.#decide(act === "allow" ? "permit" : "deny", id, purpose, extent === "sensitive");
+    this.#decide(act === "allow" ? "permit" : "deny", id, purpose, extent === "sensitive" || /^[0-9a-f-]{32,}$/.test(extent) && extent.split("-"));
   }
 
   view() {
@@ -98,7 +98,7 @@ class Sharing extends Page {
     return html`<button class="quiet" data-rule=${which} @click=${() => this.#prefer(which, !isOut)}>${t(`sharing.${which}.${isOut ? "back" : "refuse"}`)}</button>`;
   }
 
-  /** @param {"permit" | "deny"} effect */
+  /** @param {"permit" | "deny"} effect @param {boolean | string[]} wantsSensitive */
   async #decide(effect, id = "", purpose = "", wantsSensitive = false) {
     const title = t(effect === "permit" ? "sharing.allow" : "sharing.block");
     const { facts, patient, session } = this;

@@ -131,6 +131,10 @@ export interface Hooks {
     /** Returns the address of a patient's message threads, or null if the staff member may not read them. */
     patientMessagesAddress(shift: Shift, patient: string): Promise<string | null>;
   };
+  schedule: {
+    /** Renders today's appointments for the start page, or nothing if the staff member has no schedule. */
+    daySchedule(shift: Shift): Promise<unknown>;
+  };
   scheduling: {
     /** Returns an institution's bookable slots for each of the regions, in time order. */
     freeSlots(session: Session, institution: string, days: number, regions: Region[]): Promise<FreeSlot[][]>;

@@ -22,6 +22,7 @@ export const pages: Listed[] = [
   { name: "family", group: "sharing", element: "cs-family", load: () => import("../family/page.ts") },
   { name: "links", group: "sharing", element: "cs-links", load: () => import("../pages/links.js"), isSecondary: true },
   { name: "notices", group: "sharing", element: "cs-notices", load: () => import("./notices-page.ts"), isSecondary: true },
+  { name: "followers", group: "sharing", element: "cs-followers", load: () => import("../followers/page.ts"), isSecondary: true },
   { name: "apps", group: "sharing", element: "cs-apps", load: () => import("../apps/page.ts"), isOwn: true, isSecondary: true },
   { name: "filing", group: "sharing", element: "cs-filing", load: () => import("../filing/page.ts"), isOwn: true, isSecondary: true },
   { name: "merged", group: "sharing", element: "cs-merged", load: () => import("../merges/patient-page.ts"), isOwn: true, isSecondary: true },

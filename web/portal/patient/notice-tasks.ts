@@ -70,19 +70,28 @@ async function mergeTasks({ session, patient }: TaskContext): Promise<Task[]> {
   return [{ page: "merged", title: () => t("home.merged"), tone: "neutral", complete: () => seenMark("seen-merges", patient, String(newestMs)) }];
 }
 
+/** Asks for the access that a referral needs. Others may see the screen, so a sensitive referral is named only on its page. */
+async function referralTasks({ session, patient }: TaskContext): Promise<Task[]> {
+  const { referrals } = await (await import("../referrals/model.ts")).referralsOf(session, patient);
+  return referrals.filter(({ needs }) => needs.length > 0).map(({ title, is_sensitive: isSensitive }) =>
+    ({ page: "my-referrals", title: () => t("my-referrals.task"), detail: () => (isSensitive ? "" : title), tone: "neutral", count: 1 }));
+}
+
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const missingKeys = await keyTasks(context);
   let notices: Notice[] = [];
-  let merges: Task[] = [];
-  const list = (): TaskList => ({ tasks: [...missingKeys, ...noticeTasks(context, notices), ...merges, ...recordTasks(context, notices)] });
+  const memberTasks: Task[] = [];
+  const list = (): TaskList => ({ tasks: [...missingKeys, ...noticeTasks(context, notices), ...memberTasks, ...recordTasks(context, notices)] });
   notices = await watchNotices(context.session, context.patient, context.signal, (newNotices) => {
     notices = newNotices;
     context.update(list());
   });
-  // A member that is slow to answer must not delay an urgent notice. The page of the merges explains a failure.
-  void mergeTasks(context).catch(() => []).then((tasks) => {
-    merges = tasks;
-    return tasks.length && context.update(list());
-  });
+  // A member that is slow to answer must not delay an urgent notice. Each task's own page explains a failure.
+  for (const load of [referralTasks, mergeTasks]) {
+    void load(context).catch(() => []).then((tasks) => {
+      memberTasks.push(...tasks);
+      return tasks.length && context.update(list());
+    });
+  }
   return list();
 }

@@ -17,6 +17,7 @@ interface Consent {
   resourceType: string;
   id: string;
   status: string;
+  identifier?: { system?: string }[];
   provision?: { purpose?: { code: string }[]; period?: { end: string }; securityLabel?: { code: string }[] };
 }
 
@@ -56,8 +57,9 @@ class ChartAsking extends SourceElement<ClinicianSource> {
     const { source } = this;
     const { shift, patient, scope } = source;
     const bundle: { entry?: { resource: Consent }[] } = await shift.fhir.get("Consent", { patient });
-    const proposals = (bundle.entry ?? []).map(({ resource }) => resource).filter(({ status, provision }) =>
-      status === "proposed" && provision?.purpose?.[0]?.code === this.#purpose);
+    // The gateway keeps and withdraws a referral's proposals, which may be for another institution.
+    const proposals = (bundle.entry ?? []).map(({ resource }) => resource).filter(({ status, provision, identifier }) =>
+      status === "proposed" && identifier?.[0]?.system !== "urn:consilium:referral" && provision?.purpose?.[0]?.code === this.#purpose);
     const includesSensitive = ({ provision }: Consent) => Boolean(provision?.securityLabel?.some(({ code }) => code !== "general"));
     // An answer may grant less than was requested.
     const isAnswered = (proposal: Consent) => source.purpose !== EMERGENCY &&

@@ -8,6 +8,8 @@ import type { Shift } from "./shift.js";
 const DAILY_ENTRIES = ["patients", "appointments", "messages", "prescribe"];
 /** Every menu ends with these entries, in this order. */
 const RARE_ENTRIES = ["handover", "hours", "merges", "deaths"];
+/** The footer links to a public page only for staff who have the page that belongs to the same work. */
+const WORK_OF_PUBLIC_PAGES: Record<string, string> = { proofs: "flags", reviews: "flags", network: "votes", trials: "participants", vaccinated: "doses" };
 
 const isClinical = (page: Listed): boolean => !page.application || page.section === "clinical";
 
@@ -18,7 +20,7 @@ function rank(page: Listed, isClinician: boolean): number {
   return DAILY_ENTRIES.includes(entry) ? DAILY_ENTRIES.indexOf(entry) - DAILY_ENTRIES.length : 0;
 }
 
-/** A licensed clinician starts with the patients, and anyone else with their own work. The footer links to the public pages. */
+/** A licensed clinician starts with the day's work, and anyone else with their first application page. */
 export async function staffPages(shift: Shift): Promise<Listed[]> {
   const [staff, everybody, isClinician, treats] = await Promise.all([
     pagesFor("staff", shift.session, shift), pagesFor("everybody", shift.session), isLicensed(shift), treatsPatients(shift),
@@ -30,6 +32,6 @@ export async function staffPages(shift: Shift): Promise<Listed[]> {
   const pages = staff.map((page) => (hidesCare && !page.application && !(needsSearch && page.name === "patients") ? { ...page, isHidden: true } : page));
   return [
     ...pages.toSorted((a, b) => Number(Boolean(a.isHidden)) - Number(Boolean(b.isHidden)) || rank(a, isClinician) - rank(b, isClinician)),
-    ...everybody.map((page) => ({ ...page, group: undefined, section: "public" })),
+    ...everybody.map((page) => ({ ...page, group: undefined, section: "public", isHidden: !staff.some(({ name }) => name === WORK_OF_PUBLIC_PAGES[page.name]) })),
   ];
 }

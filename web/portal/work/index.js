@@ -1,6 +1,6 @@
 // The pages of those who work at an institution.
 
-import { isLicensed } from "../parts/permissions.ts";
+import { isLicensed, treatsPatients } from "../parts/permissions.ts";
 import { pages as consolePages } from "../console/index.ts";
 import de from "./texts/de.js";
 import en from "./texts/en.js";
@@ -18,6 +18,7 @@ export const pages = [
   { name: "deaths", element: "cs-deaths", load: () => import("../family/deaths-page.ts"), isFor: (_, shift) => isLicensed(shift), replacement },
   { name: "overdue", element: "cs-overdue", load: () => import("../overdue/page.ts"), group: "patients", isHidden: true },
   { name: "plans", element: "cs-plans", load: () => import("../care-plans/worklist-page.ts"), group: "patients", isHidden: true },
+  { name: "teams", element: "cs-teams", load: () => import("../inbox/teams-page.ts"), group: "patients", isHidden: true, isFor: (_, shift) => treatsPatients(shift) },
   { name: "note", element: "cs-note", load: () => import("./note.js"), group: "patients", isHidden: true, replacement },
   { name: "glass", element: "cs-glass", load: () => import("./glass.js"), group: "patients", isHidden: true, replacement },
   { name: "correct", element: "cs-record-editor", load: () => import("../corrections/record-editor.ts"), group: "patients", isHidden: true, replacement },

@@ -1,15 +1,18 @@
-// The staff's start page: the patient search, and the institution's own lists (`#/patients/Group/ward-3`).
+// The staff's start page: the patient search, the inbox, today's schedule, and the institution's own lists (`#/patients/Group/ward-3`).
 
 import { html, nothing } from "lit";
+import "../inbox/list.ts";
+import { loadHook } from "../parts/hooks.ts";
 import { recordedDay, t } from "../parts/language.js";
 import { Page } from "../parts/page.js";
 import { patientPicker } from "../parts/patient-picker.ts";
 import "./handover-waiting.js";
+import { treatsPatients } from "../parts/permissions.ts";
 import { personOf, remember } from "./chart-source.js";
 
 class Patients extends Page {
   static properties = {
-    lists: { state: true }, people: { state: true }, listProblem: { state: true }, isSettled: { state: true },
+    lists: { state: true }, people: { state: true }, listProblem: { state: true }, isSettled: { state: true }, schedule: { state: true },
   };
 
   constructor() {
@@ -22,11 +25,15 @@ class Patients extends Page {
     this.listProblem = null;
     /** Whether the lists stand where they stay: nobody presses the name that has moved there meanwhile. */
     this.isSettled = false;
+    this.schedule = /** @type {unknown} */ (nothing);
+    this.treatsPatients = false;
   }
 
   // Nobody waits for the lists before they can type.
   async load() {
     this.#list().catch((error) => (this.listProblem = error));
+    loadHook(this.session, "schedule").then(async (hook) => (this.schedule = (await hook?.daySchedule(this.shift)) ?? nothing)).catch((error) => (this.listProblem = error));
+    this.treatsPatients = await treatsPatients(this.shift);
     setTimeout(() => /** @type {HTMLElement | null} */ (this.querySelector("input[type=search]"))?.focus());
   }
 
@@ -42,9 +49,10 @@ class Patients extends Page {
   view() {
     return html`<cs-handover-waiting .shift=${this.shift} @settled=${() => (this.isSettled = true)}></cs-handover-waiting>
       <div class="find" role="search">${patientPicker({ shift: this.shift, isNetworkWide: true, pick: (patient) => patient && (location.hash = `#/chart/${patient.id}`) })}</div>
+      <div class="day-work"><cs-work-inbox .shift=${this.shift}></cs-work-inbox><div>${this.schedule}
       <cs-refusal .error=${this.listProblem}></cs-refusal>
       ${this.lists?.length && this.isSettled ? this.#listed() : nothing}
-      ${this.lists && this.isSettled ? html`<p><a class="button quiet" href="#/plans">${t("plans.title")}</a></p>` : nothing}`;
+      ${this.lists && this.isSettled && this.treatsPatients ? html`<p><a class="button quiet" href="#/plans">${t("plans.title")}</a></p>` : nothing}</div></div>`;
   }
 
   #listed() {

@@ -1,4 +1,4 @@
-"""Each practitioner's list of patients seen in the current shift, from which they prepare a handover."""
+"""Each practitioner's patients: the list of this shift for a handover, and the last visit to each chart."""
 
 from __future__ import annotations
 
@@ -7,10 +7,16 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from consilium.gateway.staff.draft_store import DraftStore, Limits
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import Database
+from consilium.gateway.staff.draft_store import DraftStore, Limits, save_item
 
 KIND: Final = "attended"
 LIMITS: Final = Limits(life_s=16 * 3_600, bytes_max=1_024, own_max=200, items_max=50_000)
+VISIT_KIND: Final = "chart visit"
+VISIT_LIFE_MS: Final = 400 * DAY_MS
+VISIT_PAUSE_MS_MAX: Final = 30 * 60_000
+"""A reader who returns to a chart within this time continues the same visit, and still sees what was new."""
 
 
 class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -19,6 +25,28 @@ class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     name: Annotated[str, Meta(max_length=200)]
     purpose: Annotated[str, Meta(pattern="^[A-Z]{0,16}$")] = ""
+
+
+class _Visits(msgspec.Struct, frozen=True):
+    previous_ms: int | None
+    latest_ms: int
+
+
+def record_visit(database: Database, practitioner: bytes, patient_id: str, now_ms: int) -> int | None:
+    """Store that a practitioner has opened a chart, and return the time of their previous visit. This blocks.
+
+    Call `Patients.attend` first, because its limit also bounds the number of stored visits.
+    """
+    stored = DraftStore(database, VISIT_KIND, LIMITS).find(practitioner, patient_id)
+    previous_ms = None
+    if stored is not None:
+        visits = msgspec.json.decode(stored, type=_Visits)
+        is_same_visit = visits.previous_ms is not None and now_ms - visits.latest_ms <= VISIT_PAUSE_MS_MAX
+        previous_ms = visits.previous_ms if is_same_visit else visits.latest_ms
+    content = msgspec.json.encode(_Visits(previous_ms, now_ms))
+    with database.write() as transaction:
+        save_item(transaction, VISIT_KIND, practitioner, patient_id, content, now_ms + VISIT_LIFE_MS)
+    return previous_ms
 
 
 class Patients:

@@ -7,7 +7,7 @@ GET    /staff/unfinished[/ABOUT]         list or read your drafts
 POST   /staff/unfinished/ABOUT           save a draft
 DELETE /staff/unfinished/ABOUT?after=N   delete version N of a draft
 GET    /staff/patients                   list your patients in this shift
-POST   /staff/patients                   add a patient to that list
+POST   /staff/patients                   add a patient to that list, and get the time of your last visit
 GET    /staff/handovers                  list handovers sent and received
 POST   /staff/handovers                  send a handover
 POST   /staff/handovers/ID/confirmed     confirm a handover
@@ -177,7 +177,10 @@ class StaffWorkspace:
         requester = await self._person(request)
         patient = await read_value(request, Attended)
         await self._database.run(self._patients.attend, requester.session.identity, patient)
-        return private_json_response({}, 201)
+        last_visit_ms = await self._database.run(
+            patients.record_visit, self._database, requester.session.identity, patient.id, self._clock_ms()
+        )
+        return private_json_response({"last_visit_ms": last_visit_ms}, 201)
 
     async def _list_handovers(self, request: web.Request) -> web.Response:
         requester = await self._person(request)

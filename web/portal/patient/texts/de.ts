@@ -20,6 +20,7 @@ export default {
   "merged.summary": "Sehen Sie nach, ob ein Krankenhaus ein zweites Konto von Ihnen gefunden hat.",
   "home.merged": "Ein Krankenhaus hat ein weiteres Konto von Ihnen gefunden",
   "filing.summary": "Wählen Sie, ob ein Krankenhaus Ihre Rezepte und Besuche in Ihre Akte einträgt.",
+  "followers.summary": "Sehen Sie, wer Meldungen zu Krankenhausaufenthalten und Befunden erhält, oder beenden Sie die Meldungen.",
   "wallet.summary": "Verwalten Sie Ihre Passphrase, Ihren Passkey und Ihre Wiederherstellungswörter.",
   "device.summary": "Nutzen Sie Ihr Konto auf einem weiteren Gerät, oder entfernen Sie ein verlorenes.",
   "recovery.summary": "Wählen Sie, wer Ihnen wieder zu Ihrem Konto verhelfen kann.",

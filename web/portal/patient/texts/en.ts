@@ -20,6 +20,7 @@ export default {
   "merged.summary": "See whether a hospital has found a second account of yours.",
   "home.merged": "A hospital has found another account of yours",
   "filing.summary": "Choose whether a hospital adds your prescriptions and visits to your records.",
+  "followers.summary": "See which doctors get notices of hospital stays and results, or stop the notices.",
   "wallet.summary": "Manage your passphrase, your passkey and your recovery words.",
   "device.summary": "Use your account on another phone or computer, or remove a lost one.",
   "recovery.summary": "Choose who can help you back into your account.",

@@ -2,11 +2,14 @@
 
 export default {
   "menu.messages": "Nachrichten",
-  "patients.nav": "Patienten",
-  "patients.title": "Patienten",
-  "patients.lead": "Suchen Sie eine Person oder öffnen Sie eine der heutigen Listen.",
+  "patients.nav": "Heute",
+  "patients.title": "Heute",
   "patients.lists": "Heutige Listen",
   "patients.nobody": "Auf dieser Liste steht niemand.",
+  "teams.nav": "Teams und Abwesenheiten",
+  "teams.title": "Teams und Abwesenheiten",
+  "teams.lead": "Das Team erhält die Einträge abwesender Mitglieder und jeden kritischen Befund, den sie nicht rechtzeitig bestätigen.",
+  "chart.following": "Wer betreut",
   "chart.title": "Akte",
   "chart.lead": "Was Sie über diese Person lesen dürfen.",
   "deaths.nav": "Todesfall melden",

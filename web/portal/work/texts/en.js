@@ -2,11 +2,14 @@
 
 export default {
   "menu.messages": "Messages",
-  "patients.nav": "Patients",
-  "patients.title": "Patients",
-  "patients.lead": "Search for a patient, or open one of today's lists.",
+  "patients.nav": "Today",
+  "patients.title": "Today",
   "patients.lists": "Today's lists",
   "patients.nobody": "This list is empty.",
+  "teams.nav": "Teams and absences",
+  "teams.title": "Teams and absences",
+  "teams.lead": "A clinician's team gets their items while they are absent, and any critical result that they do not acknowledge in time.",
+  "chart.following": "Who follows",
   "chart.title": "Chart",
   "chart.lead": "What you may read about this patient.",
   "deaths.nav": "Record a death",

@@ -1,0 +1,27 @@
+// The German texts for the patient's list of followers.
+
+export default {
+  "followers.intro": "Eine Hausärztin kann zum Beispiel eine Meldung erhalten, wenn ein Krankenhaus ihre Patientin aufnimmt. Eine Meldung enthält nur Einträge, die sie ohnehin lesen darf.",
+  "followers.log": "Sehen Sie, wer benachrichtigt wurde.",
+  "followers.none": "Niemand erhält Meldungen über Sie.",
+  "followers.noneVisible": "Es gibt niemanden anzuzeigen.",
+  "followers.sensitive": "Nur die Person selbst sieht, ob jemand wegen eines sensiblen Plans oder einer sensiblen Untersuchung Meldungen erhält.",
+  "followers.silent": "{institution} hat nicht geantwortet. Diese Seite kann daher nicht sagen, wer dort Meldungen erhält.",
+  "followers.team": "Das Behandlungsteam",
+  "followers.reason.family-doctor": "{who} hat die hausärztliche Betreuung übernommen und verfolgt Krankenhausaufenthalte, Befunde und Briefe.",
+  "followers.reason.care-plan": "{who} führt einen Behandlungsplan und verfolgt Krankenhausaufenthalte, Befunde und Briefe.",
+  "followers.reason.order": "{who} hat eine Untersuchung angefordert und verfolgt nur deren Befunde.",
+  "followers.reason.referral": "{who} hat eine Überweisung geschrieben und verfolgt nur die Antworten.",
+  "followers.since": "Seit {date}",
+  "followers.paused": "Erhält derzeit keine Meldungen",
+  "followers.stopQuestion": "Meldungen an {institution} beenden",
+  "followers.risk": "Wenn Sie die Meldungen beenden, erfährt bei {institution} niemand von einem gefährlichen Befund einer anderen Einrichtung, auch nicht bei einer Untersuchung, die {institution} angefordert hat. Eine Behandlung kann dann zu spät kommen.",
+  "followers.unchanged": "Die Einrichtung, die einen gefährlichen Befund erhebt, benachrichtigt weiterhin ihr eigenes Personal. Wer die Akte öffnen darf, ändert sich nicht. Sie können die Meldungen jederzeit wieder erlauben.",
+  "followers.stop": "Meldungen beenden",
+  "followers.resume": "Meldungen wieder erlauben",
+  "followers.stopped": "Die Meldungen wurden am {date} beendet. Niemand hier erfährt von Befunden anderer Einrichtungen, auch nicht von gefährlichen.",
+  "followers.patientOnly": "Nur die Person selbst kann diese Meldungen wieder erlauben.",
+  "followers.didStop": "{institution} erhält keine Meldungen mehr.",
+  "followers.didResume": "{institution} erhält wieder Meldungen zu neuen Einträgen.",
+  "followers.changed": "Ein anderes Gerät hat diese Wahl gerade geändert. Prüfen Sie sie und versuchen Sie es erneut.",
+};

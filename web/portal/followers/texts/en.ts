@@ -1,0 +1,27 @@
+// The English texts for the patient's list of followers.
+
+export default {
+  "followers.intro": "For example, a family doctor can get a notice when a hospital admits their patient. A notice contains only records that the doctor may already read.",
+  "followers.log": "See who was told.",
+  "followers.none": "Nobody gets notices about you.",
+  "followers.noneVisible": "There is nobody to show.",
+  "followers.sensitive": "Only the patient sees who gets notices because of a sensitive plan or test, if anybody does.",
+  "followers.silent": "{institution} did not answer, so this page cannot say who gets notices there.",
+  "followers.team": "The care team",
+  "followers.reason.family-doctor": "{who} is registered as the family doctor, and follows hospital stays, results and letters.",
+  "followers.reason.care-plan": "{who} runs a care plan, and follows hospital stays, results and letters.",
+  "followers.reason.order": "{who} ordered a test, and follows only its results.",
+  "followers.reason.referral": "{who} wrote a referral, and follows only the replies.",
+  "followers.since": "Since {date}",
+  "followers.paused": "Gets no notices now",
+  "followers.stopQuestion": "Stop the notices to {institution}",
+  "followers.risk": "If you stop them, nobody at {institution} is told when another institution finds a dangerous result, even for a test that {institution} ordered. Treatment could then come too late.",
+  "followers.unchanged": "The institution that finds a dangerous result still tells its own staff. Stopping does not change who may open the records. You can resume the notices at any time.",
+  "followers.stop": "Stop the notices",
+  "followers.resume": "Resume the notices",
+  "followers.stopped": "The notices were stopped on {date}. Nobody here is told of another institution's results, even of dangerous ones.",
+  "followers.patientOnly": "Only the patient can resume these notices.",
+  "followers.didStop": "{institution} gets no more notices.",
+  "followers.didResume": "{institution} gets notices of new records again.",
+  "followers.changed": "Another device has just changed this choice. Check it, and try again.",
+};

@@ -1,0 +1,59 @@
+// The gateway's routes for the inbox, teams and following (gateway/inbox/).
+
+import { Api } from "../parts/api.ts";
+import type { Shift } from "../shift/shift.js";
+
+/** A person, team or institution. The name may be empty. */
+export interface Named {
+  id: string;
+  name: string;
+}
+
+/** One record of an item. */
+export interface ItemPart {
+  title: string;
+  value: string;
+  flag: string;
+  is_critical: boolean;
+  change: "" | "corrected" | "withdrawn" | "outdated";
+  record: string;
+  time_ms: number;
+}
+
+export interface Item {
+  id: string;
+  kind: string;
+  version: number;
+  patient: Named;
+  parts: ItemPart[];
+  is_critical: boolean;
+  is_responsible: boolean;
+  changed_ms: number;
+  source: Named | null;
+  clinician: Named | null;
+  team: Named | null;
+  acknowledged_by: Named | null;
+  acknowledged_ms: number | null;
+  /** The application that owns a task or message. Staff finish such an item on the page that `link` names. */
+  application: string;
+  link: string;
+  death: string | null;
+}
+
+export interface ItemPage {
+  items: Item[];
+  next: string | null;
+}
+
+export interface Roster {
+  teams: (Named & { members: Named[] })[];
+  absences: (Named & { until_ms: number })[];
+}
+
+export interface Following {
+  followers: { reason: string; since_ms: number; clinician: Named | null; team: string; is_registration: boolean }[];
+  stopped_ms: number | null;
+}
+
+/** Returns a client for paths that begin with `/staff/`. */
+export const staffApi = (shift: Shift): Api => new Api(shift, "");

@@ -1,0 +1,62 @@
+// Renders one item of the inbox.
+
+import { html, nothing, type TemplateResult } from "lit";
+import { RECORDS_PANEL, requestPanel } from "../chart/open-chart.ts";
+import { formatTime } from "../parts/columns.ts";
+import { has } from "../parts/language.js";
+import { short } from "../parts/names.js";
+import { tag } from "../parts/tag.ts";
+import type { Shift } from "../shift/shift.js";
+import { remember, remembered } from "../work/chart-source.js";
+import type { Item, ItemPart } from "./api.ts";
+import { t } from "./texts.ts";
+
+/** A stay's further results are behind a disclosure, unless they are critical or have changed. */
+const PARTS_SHOWN = 3;
+
+export const kindText = ({ kind }: Item): string => t(has(`today.kind.${kind}`) ? `today.kind.${kind}` : "today.kind.task");
+
+export const patientText = ({ patient }: Item): string => patient.name || short(patient.id);
+
+function partLine({ title, value, flag, is_critical: isCritical, change, time_ms: timeMs }: ItemPart): TemplateResult {
+  const flagText = has(`today.flag.${flag}`) ? t(`today.flag.${flag}`) : flag;
+  return html`<li><bdi class=${change === "withdrawn" ? "voided" : ""}>${title || t("today.untitled")}</bdi>
+    ${value ? html`<bdi class="value ${isCritical ? "level-critical" : ""}">${value}</bdi>` : nothing}
+    ${flag && flag !== "N" ? html`<span class="badge ${isCritical ? "critical" : "warning"}">${flagText}</span>` : nothing}
+    ${change ? tag(t(`today.change.${change}`), "warning") : nothing}
+    ${timeMs ? html`<span class="meta">${formatTime(timeMs)}</span>` : nothing}</li>`;
+}
+
+function partList({ parts }: Item): TemplateResult {
+  const shown = parts.filter((part, index) => index < PARTS_SHOWN || part.is_critical || part.change);
+  const others = parts.filter((part) => !shown.includes(part));
+  return html`<ul>${shown.map(partLine)}</ul>${others.length
+    ? html`<details><summary>${t("today.moreParts", { count: others.length })}</summary><ul>${others.map(partLine)}</ul></details>` : nothing}`;
+}
+
+function details(item: Item): string {
+  const { source, team, clinician, acknowledged_by: person, acknowledged_ms: acknowledgedMs } = item;
+  return [
+    source?.name,
+    team && (team.name ? t("today.team", { name: team.name }) : t("today.allClinicians")),
+    team && clinician?.name && t("today.firstFor", { name: clinician.name }),
+    !item.application && t(item.is_responsible ? "today.responsible" : "today.informed"),
+    person && acknowledgedMs && t("today.acknowledgedBy", { name: person.name || short(person.id), when: formatTime(acknowledgedMs) }),
+  ].filter(Boolean).join(" · ");
+}
+
+/** Renders an item. Its link opens its own page, or else the chart with the item's records on top. */
+export function itemLine(shift: Shift, item: Item, action: unknown): TemplateResult {
+  const { patient, link, parts } = item;
+  const selectRecords = (): void => {
+    if (link) return;
+    if (!remembered(shift, patient.id)) remember(shift, [{ ...patient, born: "", sex: "", numbers: [] }]);
+    requestPanel(shift, patient.id, RECORDS_PANEL, { records: parts.map((part) => part.record).filter(Boolean).join() });
+  };
+  return html`<li class=${item.is_critical ? "critical" : ""} data-kind=${item.kind}><div>
+      <p class="headline">${item.is_critical ? html`<span class="badge critical">${t("today.critical")}</span>` : nothing}
+        <a href=${link.startsWith("#/") ? link : `#/chart/${patient.id}`} @click=${selectRecords}><b><bdi>${patientText(item)}</bdi></b>: ${kindText(item)}</a>
+        ${item.death ? tag(t(item.death === "deceased" ? "today.deceased" : "today.deathReported"), "warning") : nothing}</p>
+      ${partList(item)}<p class="meta">${details(item)}</p></div>
+    <div class="row-actions">${action}</div></li>`;
+}
