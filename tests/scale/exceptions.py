@@ -37,6 +37,8 @@ BELOW_THEIR_LIMIT: Final = {
     "GET /apps/claims/desk/payments": "It stops at ROWS_MAX, but the newest payments are other ones.",
     "GET /apps/messages/tips": "Each batch of patients brings a health tip. It stops at TIPS_SHOWN_MAX.",
     "GET /apps/vaccination/doses": "It stops at ROWS_PER_STATE_MAX, which the rarer states do not reach.",
+    "GET /staff/inbox/counts": "Each query of items, threads and alerts has a limit, but the test does not fill all.",
+    "GET /staff/inbox?limit=1": "It makes the same limited queries as the counts.",
     "GET /cds-services/care-plans/worklist": "It reads one page of patients, which the test's plans do not fill.",
     "SDK own_records.readings_of": "A proof needs its commitment, which has at most LINES_PER_BATCH_MAX entries.",
     "patient's call messages.overview": "Each batch of patients brings a health tip. It stops at TIPS_SHOWN_MAX.",

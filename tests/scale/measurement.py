@@ -55,12 +55,14 @@ LOWERED_LIMITS: Final = {
     "applications.claims.routes.desk.payments.ROWS_MAX": 0,
     "applications.claims.routes.desk.worklists.SCANNED_CLAIMS_MAX": 13,
     "applications.devices.routes.patients.ROWS_MAX": 2,
+    "applications.devices.routes.tasks.INBOX_ALERTS_MAX": 1,
     "applications.messages.routes.inbox.THREADS_LISTED_MAX": 2,
     "applications.prescription.routes.cancellations.FOLLOWED_SLIPS_MAX": 2,
     "applications.prescription.routes.staff.HELD_MAX": 1,
     "applications.trials.routes.worklist.PARTICIPANTS_MAX": 2,
     "applications.vaccination.routes.worklist.ROWS_PER_STATE_MAX": 2,
     "client.events.IDLE_BLOCKS_MAX": 4,
+    "gateway.inbox.routes.COUNTED_ITEMS_MAX": 1,
     "gateway.oversight.audit.ROWS_MAX": 5,
 }
 """Page sizes that the small region already fills. A worklist that really stops at its limit then does not grow."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterator
@@ -40,6 +41,8 @@ from tests.scale.region import REASON, YEAR_MS, Region
 Sample = Callable[[], Awaitable[object]]
 
 EXPORT_S: Final = 1
+INBOX_S: Final = 10
+INTERPRETATIONS: Final = "http://terminology.hl7.org/CodeSystem/v3-ObservationInterpretation"
 IDS: Final = {
     "agreement": "doctor /apps/agreements/agreements 0 id",
     "claim": "doctor /apps/claims/payments 0 parts 0 claim",
@@ -48,6 +51,7 @@ IDS: Final = {
     "payment": "doctor /apps/claims/payments 0 payment",
     "draft": "doctor /apps/claims/drafts drafts 0 id",
     "member": "doctor /apps/claims/desk/members rows 0 id",
+    "item": "doctor /staff/inbox?limit=100 items application= id",
     "thread": "doctor /apps/messages/threads rows 0 thread id",
     "inquiry": "doctor /apps/questions/inquiries 0 id",
     "aggregation": "doctor /apps/questions/aggregations 0 id",
@@ -99,7 +103,7 @@ GETS: Final = {
         /apps/audit/accesses?patient={patient}
         /apps/directory/fhir/Organization /apps/directory/fhir/Organization/{organization}
         /apps/directory/bulk/Organization.ndjson
-        /staff/merges/{patient}/{other}
+        /staff/merges/{patient}/{other} /staff/inbox?limit=1 /staff/inbox/{item} /staff/following/{patient}
         /cds-services/care-plans/Patient/{patient} /staff/charts/{patient} /staff/unfinished/{patient}
         /fhir/Patient/{patient}/$everything /fhir/Patient/{patient}/$summary /fhir/Patient/{patient}/Condition
         /fhir/Patient/$ihe-pix?sourceIdentifier={system}|{number} /fhir/Patient?identifier={system}|{number}
@@ -201,6 +205,17 @@ POSTS: Final = (
 """The samples of routes that read although their method is POST. A text is sent as a form."""
 
 WRITES: Final = (
+    (
+        "doctor",
+        "/fhir/Observation",
+        {
+            "resourceType": "Observation",
+            "status": "final",
+            "code": {"coding": [{"system": "http://loinc.org", "code": "2823-3"}]},
+            "subject": {"reference": "Patient/{patient}"},
+            "interpretation": [{"coding": [{"system": INTERPRETATIONS, "code": "HH"}]}],
+        },
+    ),
     ("doctor", "/staff/unfinished/{patient}", {"text": "She has a cough.", "after": 0}),
     ("supplier", "/apps/supply/epcis/queries", {"name": "receipts", "query": {"EQ_bizStep": ["receiving"]}}),
     (
@@ -297,6 +312,7 @@ class Samples:
                 self._ids[request.body["resourceType"].lower()] = reply.accepted().json["id"]
         for role, path, body in WRITES:
             await self._send(role, "POST", path, body)
+        await asyncio.sleep(INBOX_S)  # The time is simulated. The critical result becomes an item meanwhile.
         self._ids["receipt"] = b64encode(
             await authority.rpc.state_receipt(IDENTITIES.key(authority.identity))
         ).decode()

@@ -111,10 +111,12 @@ async def test_a_low_reading_reaches_the_subscriber_and_the_nurse(ward):
 
     (alert,) = await LOCAL_POLL.poll(partial(ward.alerts, patient), lambda found: found[0]["responder"])
     assert (alert["patient_name"], alert["reading"]) == ("Ada Lovelace", "oxygen saturation 86 %")
+    assert task["id"] in (await ward.nurse.get("/staff/inbox")).text
     path, note = f"{APP}/alerts/{alert['id']}", {"note": "The sensor was loose."}
     assert (await ward.nurse.post(f"{path}/closure", note)).code == "devices.not_answered"
     for step, body in (("acknowledgement", None), ("closure", note)):
         assert [(await ward.nurse.post(f"{path}/{step}", body)).status for _ in range(2)] == [204, 204]
+    assert task["id"] not in (await ward.nurse.get("/staff/inbox")).text
     closed = (await pager.get(f"/fhir/Task/{task['id']}")).json
     assert (closed["status"], closed["note"]) == (
         "completed",

@@ -149,6 +149,8 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
         path = f"{ROUTES}/threads/{thread}"
         assert thread in (await nurse.get(f"{ROUTES}/threads")).text
         assert thread not in (await outsider.get(f"{ROUTES}/threads")).text
+        assert thread in (await nurse.get("/staff/inbox")).text
+        assert thread not in (await outsider.get("/staff/inbox")).text
         answer = {"id": new_id().hex(), "thread": thread, "text": "Please call us."}
         assert (await outsider.get(path)).status == 404
         assert (await outsider.post(f"{ROUTES}/messages", answer)).status == 404
@@ -158,6 +160,7 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
         ).code == "messages.bad_file"
         for _ in range(2):
             assert (await nurse.post(f"{ROUTES}/messages", answer)).status == 201
+        assert thread not in (await nurse.get("/staff/inbox")).text
         detail = (await nurse.get(path)).json
         assert (detail["row"]["thread"]["handler"]["name"], detail["categories"]) == ("Noor Nurse", ["hiv"])
         file = await nurse.get(f"{path}/files/{detail['messages'][0]['attachments'][0]['sha256']}")
