@@ -23,5 +23,8 @@ ROWS: Final = (
         calls.CONFIGURE_NOTIFICATIONS, "Show or change a patient's push subscriptions and email address."
     ),
     _method(calls.NOTIFY, "Notify a patient of an update in the portal. An institution signs this call."),
+    _method(
+        calls.NOTIFY_MEMBER, "Tell this member that some records concern it. Another member signs this call."
+    ),
 )
 """Rows of `methods.METHODS`."""

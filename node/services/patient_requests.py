@@ -30,6 +30,8 @@ UPLOAD_BYTES_PER_DAY_MAX: Final = 200_000_000
 """The maximum number of bytes that one sender may upload to one node per day."""
 UPLOAD_COST_BYTES_MIN: Final = 100_000
 """The minimum size that an upload counts against the daily limit, so that the number of uploads is limited too."""
+NOTICES_PER_MINUTE_MAX: Final = 600
+"""The maximum number of notices that one member may send to this one per minute."""
 
 
 class PatientRequests:
@@ -57,7 +59,8 @@ class PatientRequests:
         self._state = state
         self._clock = clock
         self._upload_limiter = RateLimiter(UPLOAD_BYTES_PER_DAY_MAX, DAY_MS)
-        self._upload_lock = Lock()
+        self._limiter_lock = Lock()
+        self._notice_limiter = RateLimiter(NOTICES_PER_MINUTE_MAX)
 
     def answer(self, method: str, request: calls.SignedRequest) -> msgspec.Struct:
         """Verify a request, and carry it out. Raises Refused `readings.*`, `identity.*`, or the method's errors."""
@@ -71,6 +74,8 @@ class PatientRequests:
         representation.require_patient(self._state(), patient)
         if method == calls.NOTIFY:
             return self._notify(patient, sender)
+        if method == calls.NOTIFY_MEMBER:
+            return self._receive_notice(patient, sender, _decode(request.body, calls.MemberNotice))
         capacity = representation.capacity_of(self._state(), sender, patient, self._clock())
         if sender != patient and not managed.is_own_key(self._state(), sender, key):
             capacity = None  # As on the ledger, a session key cannot act for somebody else.
@@ -102,6 +107,26 @@ class PatientRequests:
             self._notifications.notify(patient)
         return calls.Accepted()
 
+    def _receive_notice(self, patient: bytes, sender: bytes, body: calls.MemberNotice) -> calls.Accepted:
+        # A node starts without the database's libraries.
+        from consilium.database import member_notices
+
+        if identity.require(self._state(), sender).kind != identity.INSTITUTION:
+            raise Refused("notifications.not_allowed", "only an institution can send a notice to a member")
+        with self._limiter_lock:
+            wait_s = self._notice_limiter.take(sender)
+        if wait_s:
+            raise Refused("notices.too_many", f"try again in {math.ceil(wait_s)} seconds")
+        record_ids = tuple(map(bytes.fromhex, body.records))
+        notice = member_notices.Notice(sender, body.kind, patient, bytes.fromhex(body.subject), record_ids)
+        database = self._database()
+        database.prepare(member_notices.SCHEMA)
+        with database.write() as transaction:
+            # This check holds the write lock, so that no notice can follow the deletion of the patient's rows.
+            if not patient_erased(self._state(), patient):
+                member_notices.receive(transaction, notice, self._clock())
+        return calls.Accepted()
+
     def _upload(
         self, patient: bytes, sender: bytes, capacity: str | None, envelope_bytes: bytes
     ) -> calls.Accepted:
@@ -113,7 +138,7 @@ class PatientRequests:
         envelope.parse(
             envelope_bytes
         )  # The vault collects only unanchored data that has the form of a record.
-        with self._upload_lock:
+        with self._limiter_lock:
             wait_s = self._upload_limiter.take(sender, max(len(envelope_bytes), UPLOAD_COST_BYTES_MIN))
         if wait_s:
             raise Refused("uploads.too_much", f"try again in {math.ceil(wait_s / 60)} minutes")

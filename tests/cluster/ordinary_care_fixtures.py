@@ -134,8 +134,8 @@ async def enrol_and_claim(cluster, port):
     return (await claimed_session(cluster, port)).identity
 
 
-async def claimed_session(cluster, port):
-    """Register Ada at the hospital, and let her claim the account and give both institutions the default consent."""
+async def claimed_session(cluster, port, grantees=(HOSPITAL, PRACTICE)):
+    """Register Ada at the hospital, and let her claim the account and give the grantees the default consent."""
     folder = cluster.nodes[HOSPITAL].path / "patients"
     async with strict_gateway(cluster, HOSPITAL, mllp_port=str(port)):
         await send(cluster, port, "ADT^A28^ADT_A05", "PV1|1|N")
@@ -151,6 +151,6 @@ async def claimed_session(cluster, port):
         custodians=custodians,
     )
     ada = cluster.session(HOSPITAL, saved_wallets[-1])
-    for institution in custodians:
+    for institution in (cluster.session(index).identity for index in grantees):
         await sdk.consent.grant(ada, institution, ["TREAT"], not_after_ms=ada.clock_ms + 1_825 * DAY_MS)
     return ada

@@ -393,6 +393,7 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         chart_entries,
         following,
         inbox,
+        referrals,
         staff_merges,
     )
     from consilium.ingest.review import correction_requests
@@ -420,6 +421,8 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("following", section, json_value(value))
     for section, value in inbox.export(transaction, patient):
         yield DataItem("inbox", section, json_value(value))
+    for section, value in referrals.export(transaction, patient):
+        yield DataItem("referrals", section, json_value(value))
     for merged_account in staff_merges.other_accounts(transaction, patient):
         yield DataItem("merges", "accounts", json_value(merged_account))
     for application, hooks in plugins.privacy_hooks().items():

@@ -40,7 +40,10 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.care_plans",
     "consilium.database.care_relationships",
     "consilium.database.following",
+    "consilium.database.following_choices",
     "consilium.database.inbox",
+    "consilium.database.referrals",
+    "consilium.database.member_notices",
     "consilium.database.recorded_deaths",
     "consilium.database.staff_merges",
     # The node

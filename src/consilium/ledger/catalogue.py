@@ -2299,6 +2299,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "This is not a valid email address.",
             "Enter an address such as name@example.com.",
         ),
+        "notices.too_many": _entry(
+            "This member has received too many notices from the sender, or has not yet handled them.",
+            "Wait, because the sender's gateway tries again. If it persists, ask the member to check its gateway.",
+        ),
         "notifications.bad_subscription": _entry(
             "The institution cannot use this browser's push subscription.",
             "Use another browser, or ask the operator to add its push service to `push_hosts`.",

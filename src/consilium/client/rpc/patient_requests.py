@@ -1,5 +1,5 @@
-"""The formats of signed requests to an institution's node: uploads, correction requests and notifications. The node and
-the client share them.
+"""The formats of signed requests to an institution's node: uploads, correction requests, notifications and notices
+between members. The node and the client share them.
 """
 
 from __future__ import annotations
@@ -18,15 +18,18 @@ REQUEST_CORRECTION: Final = "corrections.request"
 LIST_CORRECTIONS: Final = "corrections.list"
 CONFIGURE_NOTIFICATIONS: Final = "notifications.configure"
 NOTIFY: Final = "notifications.notify"
-FORWARDED: Final = (REQUEST_CORRECTION, LIST_CORRECTIONS, CONFIGURE_NOTIFICATIONS, NOTIFY)
+NOTIFY_MEMBER: Final = "notices.send"
+FORWARDED: Final = (REQUEST_CORRECTION, LIST_CORRECTIONS, CONFIGURE_NOTIFICATIONS, NOTIFY, NOTIFY_MEMBER)
 """The methods that an encrypted call may use. An upload is too large for one."""
 
 UPLOAD_BYTES_MAX: Final = 11_000_000
 """The largest envelope of a patient-supplied record. A file of 10 MB fits after padding."""
 JSON_BYTES_MAX: Final = 8 * 1024
 CORRECTION_CHARS_MAX: Final = 1_000
+NOTICE_RECORDS_MAX: Final = 200
 
 _REQUEST: Final = Tag("consilium/patient-request/1")
+_Id = Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z")]
 
 
 class SignedRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -140,5 +143,13 @@ class NotificationSettings(msgspec.Struct, frozen=True):
     is_email_confirmed: bool
 
 
+class MemberNotice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `notices.send`. It has no clinical content, only the ids of its subject and of some records."""
+
+    kind: Annotated[str, Meta(pattern=r"\A[a-z][a-z.-]{0,39}\Z")]
+    subject: _Id
+    records: Annotated[list[_Id], Meta(max_length=NOTICE_RECORDS_MAX)] = []
+
+
 class Accepted(msgspec.Struct, frozen=True):
-    """The empty result of `records.upload` and `notifications.notify`."""
+    """The empty result of `records.upload`, `notifications.notify` and `notices.send`."""

@@ -57,6 +57,7 @@ from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.inbox.wiring import Inbox
 from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
+from consilium.gateway.referrals.wiring import Referrals
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
@@ -332,6 +333,7 @@ async def serve(
             trail,
             settings.escalation_minutes,
         )
+    referrals = await asyncio.to_thread(Referrals, services, journal, context.custodians)
     audit_log = await asyncio.to_thread(
         AuditLogRoutes,
         database,
@@ -368,6 +370,7 @@ async def serve(
         review.routes() if review else (),
         merges.routes() if merges else (),
         inbox.routes if inbox else (),
+        referrals.routes(token_resolver, smart.at_portal if smart else None),
         chart_status.routes(
             smart.at_portal,
             charts,
@@ -441,6 +444,7 @@ async def serve(
                 upkeep(DUPLICATES_INTERVAL_S, backfill.find_duplicates), name="gateway.duplicates"
             ),
             asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
+            asyncio.create_task(referrals.run(), name="gateway.referrals"),
             *([asyncio.create_task(inbox.run(), name="gateway.inbox")] if inbox else []),
         ]
     try:

@@ -56,9 +56,12 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/fhir/Patient/{id}/$summary",
         "/fhir/Patient/{patient}/{type}",
         "/fhir/Provenance/{id}/$receipt",
+        "/fhir/ServiceRequest/$referrals",
         "/staff/charts/{patient}",
         "GET /staff/following/{patient}",
         "/staff/moves/{patient}/{record}",
+        "/staff/referrals",
+        "/staff/referrals/{referral}",
     ),
     OperationClass.WRITE: (
         "POST /fhir",

@@ -70,6 +70,9 @@ _FINISHED_FINGERPRINTS, _FINISHED_CORRECTIONS = (
     for column in (FINGERPRINTS.c.fingerprints, CORRECTIONS.c.ids)
 )
 _FINISHED_BUNDLES: Final = _FINISHED_FINGERPRINTS.add_columns(FINGERPRINTS.c.bundle)
+_BUNDLE_FINGERPRINTS: Final = sa.select(FINGERPRINTS.c.fingerprints).where(
+    FINGERPRINTS.c.patient == _PATIENT, FINGERPRINTS.c.bundle == sa.bindparam("bundle_key")
+)
 _IMPORTS_OF_FILE: Final = IMPORTS.select().where(IMPORTS.c.file == sa.bindparam("file"))
 _UNSETTLED: Final = IMPORTS.select().where(
     IMPORTS.c.patient == _PATIENT, IMPORTS.c.is_done == sa.false(), IMPORTS.c.closing.is_not(None)
@@ -383,6 +386,14 @@ class IntakeJournal:
                 fingerprints = transaction.unpack(row[0], list[RecordFingerprint])
                 by_bundle.setdefault(bundle_by_hash.get(row.bundle, b""), []).extend(fingerprints)
         return by_bundle
+
+    def recorded_in(self, identity: bytes, bundle_id: bytes) -> list[RecordFingerprint]:
+        """Return the fingerprints of one bundle, even if its import has not yet learned that it is complete."""
+        values = {"of": self.database.patient_ref(identity), "bundle_key": self._bundle(bundle_id)}
+        with self.database.read() as transaction:
+            packed_lists = transaction.execute(_BUNDLE_FINGERPRINTS, values).scalars().all()
+            bundles = [transaction.unpack(packed, list[RecordFingerprint]) for packed in packed_lists]
+        return [fingerprint for bundle in bundles for fingerprint in bundle]
 
     def patient_records(self, identity: bytes) -> set[bytes]:
         """Return the ids of an account's Patient versions. The chart's summary saves reading every fingerprint."""

@@ -1,0 +1,141 @@
+"""The store of the notices that one member sends to another about a patient's records, outside the ledger.
+
+For example, a practice tells a hospital that two records are a referral to it. A notice has only a kind and ids, so
+its addressee must read the records under the patient's consent. A later notice about the same subject adds to the
+earlier one, and repeating a notice is harmless. The functions here block, and raise Refused `database.*`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from consilium.client.rpc.patient_requests import NOTICE_RECORDS_MAX
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database.schema import StoreSchema, patient_column
+from consilium.database.transaction import DatabaseTransaction
+from consilium.ledger.errors import Refused
+
+WAITING_PER_MEMBER_MAX: Final = 10_000
+"""How many of one member's notices may wait for the gateway."""
+KEPT_MS: Final = 30 * DAY_MS
+"""How long a notice waits for its delivery, or for a gateway that knows its kind."""
+RETRY_MS_MIN: Final = 2_000
+RETRY_MS_MAX: Final = 10 * 60_000
+
+SCHEMA: Final = StoreSchema("member_notices")
+OUTBOX: Final = SCHEMA.table(
+    "outbox",
+    sa.Column("key", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("due_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    retainable=False,
+)
+RECEIVED: Final = SCHEMA.table(
+    "received",
+    sa.Column("key", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("member", sa.LargeBinary, nullable=False, index=True),  # a keyed hash
+    sa.Column("kind", sa.Text, nullable=False, index=True),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    retainable=False,
+)
+
+
+class Notice(msgspec.Struct, frozen=True):
+    """A notice. `member` is its addressee in the outbox, and its sender once it is received.
+
+    `subject` is the id of what it is about, and `records` are the ids of the records that the addressee should know.
+    """
+
+    member: bytes
+    kind: str
+    patient: bytes
+    subject: bytes
+    records: tuple[bytes, ...] = ()
+    queued_ms: int = 0
+    attempts: int = 0
+
+
+def send(transaction: DatabaseTransaction, notice: Notice, due_ms: int) -> None:
+    """Put a notice in the outbox, from which the gateway delivers it at `due_ms` or later."""
+    _store(
+        transaction, OUTBOX, replace(_merged(transaction, OUTBOX, notice), queued_ms=due_ms), due_ms=due_ms
+    )
+
+
+def is_undelivered(transaction: DatabaseTransaction, notice: Notice) -> bool:
+    """Return whether the outbox has a notice with the same addressee, kind and subject."""
+    return _find(transaction, OUTBOX, notice) is not None
+
+
+def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Notice]:
+    """Return the notices whose next attempt is due."""
+    query = sa.select(OUTBOX.c.value).where(OUTBOX.c.due_ms <= now_ms).order_by(OUTBOX.c.due_ms).limit(limit)
+    return [transaction.unpack(value, Notice) for value in transaction.execute(query).scalars().all()]
+
+
+def note_attempt(
+    transaction: DatabaseTransaction, notice: Notice, now_ms: int, *, is_delivered: bool
+) -> None:
+    """Delete a delivered or expired notice, or else postpone it. One that has changed in the meantime stays due."""
+    if _find(transaction, OUTBOX, notice) != notice:
+        return
+    if is_delivered or now_ms > notice.queued_ms + KEPT_MS:
+        transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == _key(transaction, notice)))
+    else:
+        wait_ms = min(RETRY_MS_MIN << min(notice.attempts, 16), RETRY_MS_MAX)
+        _store(transaction, OUTBOX, replace(notice, attempts=notice.attempts + 1), due_ms=now_ms + wait_ms)
+
+
+def receive(transaction: DatabaseTransaction, notice: Notice, now_ms: int) -> None:
+    """Store another member's notice for the gateway. Raises Refused `notices.too_many`."""
+    member_key = transaction.database.lookup("member_notices.member", notice.member)
+    transaction.execute(RECEIVED.delete().where(RECEIVED.c.until_ms <= now_ms))
+    waiting_count = sa.select(sa.func.count()).select_from(RECEIVED).where(RECEIVED.c.member == member_key)
+    is_new = _find(transaction, RECEIVED, notice) is None
+    if is_new and transaction.execute(waiting_count).scalar_one() >= WAITING_PER_MEMBER_MAX:
+        raise Refused("notices.too_many", f"{WAITING_PER_MEMBER_MAX} of your notices are waiting")
+    notice = _merged(transaction, RECEIVED, notice)
+    _store(transaction, RECEIVED, notice, member=member_key, kind=notice.kind, until_ms=now_ms + KEPT_MS)
+
+
+def received(transaction: DatabaseTransaction, kinds: tuple[str, ...], limit: int) -> list[Notice]:
+    """Return some of the received notices of these kinds."""
+    query = sa.select(RECEIVED.c.value).where(RECEIVED.c.kind.in_(kinds)).limit(limit)
+    return [transaction.unpack(value, Notice) for value in transaction.execute(query).scalars().all()]
+
+
+def finish(transaction: DatabaseTransaction, notice: Notice) -> None:
+    """Delete a received notice. Call it in the write transaction that has read the notice and acts on it."""
+    transaction.execute(RECEIVED.delete().where(RECEIVED.c.key == _key(transaction, notice)))
+
+
+def _merged(transaction: DatabaseTransaction, table: sa.Table, notice: Notice) -> Notice:
+    earlier = _find(transaction, table, notice)
+    record_ids = dict.fromkeys((*(earlier.records if earlier else ()), *notice.records))
+    return replace(notice, records=tuple(record_ids)[-NOTICE_RECORDS_MAX:])
+
+
+def _find(transaction: DatabaseTransaction, table: sa.Table, notice: Notice) -> Notice | None:
+    query = sa.select(table.c.value).where(table.c.key == _key(transaction, notice))
+    value = transaction.execute(query).scalar()
+    return None if value is None else transaction.unpack(value, Notice)
+
+
+def _store(transaction: DatabaseTransaction, table: sa.Table, notice: Notice, **columns: object) -> None:
+    owner = transaction.database.patient_ref(notice.patient)
+    if transaction.admits(table, owner):
+        row = {"key": _key(transaction, notice), "patient": owner, **columns}
+        transaction.upsert(table, {**row, "value": transaction.pack(owner, notice)})
+
+
+def _key(transaction: DatabaseTransaction, notice: Notice) -> bytes:
+    return transaction.database.lookup(
+        "member_notices.key", notice.member, notice.kind, notice.patient, notice.subject
+    )

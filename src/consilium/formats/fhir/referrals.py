@@ -1,0 +1,272 @@
+"""Derive the steps and the state of a referral, or of an order to a laboratory, from the records of its two parties.
+
+For example, the sender's ServiceRequest and the recipient's accepted Task give the steps `sent` and `accepted`. The
+sender, the recipient and the patient all see the result of `progress_of`.
+
+Source: FHIR R4 workflow-management.html, task.html#statemachine.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from consilium.formats.fhir import orders
+from consilium.formats.fhir.display import concept_text, mapping
+from consilium.formats.fhir.values import codes, parts, text
+
+Resource = Mapping[str, Any]
+Kind = Literal["request", "letter", "cancellation", "task", "appointment", "reply"]
+State = Literal[
+    "waiting", "sent", "accepted", "booked", "on-hold", "replied", "completed", "declined", "cancelled"
+]
+
+OPEN_STATES: Final = ("waiting", "sent", "accepted", "booked", "on-hold")
+WITHDRAWN: Final = "entered-in-error"
+TEXT_CHARS_MAX: Final = 1_000
+LINKS_MAX: Final = 16
+DOCUMENT_TYPES: Final = ("Composition", "DocumentReference")
+RESULT_TYPES: Final = ("DiagnosticReport", "Observation")
+_IDENTITY_SYSTEM: Final = "urn:consilium:identity"
+_REFERRAL_NOTE: Final = ("http://loinc.org", "57133-1")
+_ORGANIZATION: Final = re.compile(r"(?:.*/)?Organization/([0-9a-f]{32})")
+_LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
+_STEPS: Final[Mapping[Kind, Mapping[str, str]]] = {
+    "request": {
+        **dict.fromkeys(("revoked", WITHDRAWN), "cancelled"),
+        "active": "sent",
+        "on-hold": "on-hold",
+        "completed": "completed",
+    },
+    "letter": {},
+    "cancellation": {"cancelled": "cancelled"},
+    "task": {
+        **dict.fromkeys(("accepted", "ready"), "accepted"),
+        **dict.fromkeys(("rejected", "failed", "cancelled"), "declined"),
+        "received": "received",
+        "in-progress": "started",
+        "on-hold": "on-hold",
+        "completed": "completed",
+    },
+    "appointment": {
+        **dict.fromkeys(("booked", "arrived", "checked-in", "fulfilled"), "booked"),
+        "cancelled": "unbooked",
+        "noshow": "missed",
+    },
+    "reply": {
+        **dict.fromkeys(("current", "final", "amended", "corrected", "appended"), "replied"),
+        **dict.fromkeys(("registered", "partial", "preliminary"), "started"),
+    },
+}
+
+
+class Version(msgspec.Struct, frozen=True):
+    """What one version of one record says about a referral.
+
+    Attributes:
+        resource: The ledger id of the record's first version, which is also its id in FHIR.
+        number: The position among the resource's versions.
+        time_ms: When the version reached the ledger.
+        reason: Why the sender asks or cancels, or why the recipient declines.
+        start: An appointment's FHIR instant.
+        is_addressed: Whether a request names this referral's recipient as its performer.
+        letters: A request's references to its letters.
+        addresses: The references by which the author's other records can name this one.
+    """
+
+    record: bytes
+    resource: bytes
+    number: int
+    time_ms: int
+    is_sensitive: bool
+    kind: Kind = "request"
+    resource_type: str = "ServiceRequest"
+    status: str = ""
+    title: str = ""
+    reason: str = ""
+    start: str = ""
+    priority: str = ""
+    service: str = ""
+    requester: str = ""
+    is_addressed: bool = False
+    is_referral: bool = False
+    order_numbers: tuple[tuple[str, str], ...] = ()
+    letters: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+
+
+class Step(NamedTuple):
+    """Something that a party did, such as `accepted`, and the record that says so."""
+
+    name: str
+    version: Version
+
+
+class Progress(NamedTuple):
+    """A referral's state. `request` is the newest version of its request, and `booking` its latest standing booking."""
+
+    state: State
+    request: Version
+    steps: list[Step]
+    letters: list[Version]
+    booking: Version | None
+
+
+def recipients_of(request: Resource) -> list[bytes]:
+    """Return the ledger ids that an order names as its performers. The caller checks that they are members."""
+    if not text(request.get("intent")).endswith("order") or request.get("doNotPerform"):
+        return []
+    return list(dict.fromkeys(_performer_ids(request)))[:LINKS_MAX]
+
+
+def kind_of(resource: Resource, *, is_by_sender: bool, is_by_recipient: bool) -> Kind | None:
+    """Return the part that a record can play. An institution that refers to itself is both parties."""
+    resource_type = resource.get("resourceType")
+    if resource_type == "ServiceRequest":
+        return "request" if is_by_sender else None
+    if resource_type in DOCUMENT_TYPES and is_by_sender:
+        is_letter = _REFERRAL_NOTE in codes(resource.get("type")) or not orders.order_links(resource)
+        return "letter" if is_letter or not is_by_recipient else "reply"
+    if resource_type == "Task" and is_by_sender:
+        return "cancellation" if resource.get("status") == "cancelled" or not is_by_recipient else "task"
+    kinds: dict[Any, Kind] = {"Task": "task", "Appointment": "appointment"}
+    kinds |= dict.fromkeys((*DOCUMENT_TYPES, *RESULT_TYPES), "reply")
+    return kinds.get(resource_type) if is_by_recipient else None
+
+
+def with_content(version: Version, resource: Resource, recipient: bytes, *, is_deleted: bool) -> Version:
+    """Add what a record says to a version that has only its kind and its data from the ledger."""
+    status = text(resource.get("status"))
+    if status == "current":
+        status = text(resource.get("docStatus")) or status
+    reasons = [concept_text(resource.get(name)) for name in ("statusReason", "cancelationReason")]
+    version = msgspec.structs.replace(
+        version,
+        resource_type=resource["resourceType"],
+        status=WITHDRAWN if is_deleted else status,
+        title=_short(concept_text(resource.get("code") or resource.get("type"))),
+        reason=_short(max(reasons)),
+        start=text(resource.get("start")),
+    )
+    if version.kind != "request":
+        return version
+    services = (
+        link
+        for link in parts(resource.get("performer"))
+        if "HealthcareService" in text(link.get("type")) + text(link.get("reference"))
+    )
+    letters = (text(link.get("reference")) for link in parts(resource.get("supportingInfo")))
+    return msgspec.structs.replace(
+        version,
+        reason=_short("; ".join(map(concept_text, parts(resource.get("reasonCode"))))),
+        priority=text(resource.get("priority")),
+        service=_short(text(next(services, {}).get("display"))),
+        requester=_short(text(mapping(resource.get("requester")).get("display"))),
+        is_addressed=recipient in recipients_of(resource),
+        is_referral=orders.is_referral(resource),
+        order_numbers=tuple(sorted(orders.order_numbers_of(resource)))[-2 * LINKS_MAX :],
+        letters=tuple(filter(None, letters))[:LINKS_MAX],
+    )
+
+
+def with_focus(resource: Resource) -> Resource:
+    """Return a resource whose `basedOn` also has a Task's `focus`, because either can name the request."""
+    return {**resource, "basedOn": [*parts(resource.get("basedOn")), *parts(resource.get("focus"))]}
+
+
+def progress_of(versions: Iterable[Version], *, is_waiting: bool = False) -> Progress | None:
+    """Return a referral's steps and state, or None if no request was ever sent to its recipient.
+
+    `is_waiting` says that the patient has not yet let the recipient read the request.
+    """
+    ordered = sorted(versions, key=lambda version: (version.time_ms, version.number, version.record))
+    newest = {version.resource: version for version in ordered}
+    requests = [version for version in ordered if version.kind == "request"]
+    request_steps = list(_request_steps(requests))
+    if not request_steps:
+        return None
+    standing = [
+        version
+        for version in ordered
+        if version.kind != "request" and newest[version.resource].status not in (WITHDRAWN, "superseded")
+    ]
+    other_steps = [
+        Step(name, version) for version in standing if (name := _STEPS[version.kind].get(version.status))
+    ]
+    current_steps = [step for step in other_steps if newest[step.version.resource] is step.version]
+    bookings = [step.version for step in current_steps if step.name == "booked"]
+    state = _state(request_steps[-1].name, current_steps)
+    return Progress(
+        "waiting" if is_waiting and state == "sent" else state,
+        next(
+            version for version in reversed(requests) if version.is_addressed and version.status != WITHDRAWN
+        ),
+        _without_repeats(sorted([*request_steps, *other_steps], key=lambda step: step.version.time_ms)),
+        [version for version in standing if version.kind == "letter" and newest[version.resource] is version],
+        bookings[-1] if bookings else None,
+    )
+
+
+def _request_steps(requests: Sequence[Version]) -> Iterator[Step]:
+    """Yield the sender's steps. Naming another performer cancels the request for this recipient."""
+    previous_name, previous_content = "", ("", "", "", "")
+    for request in requests:
+        name = _STEPS["request"].get(request.status) if request.is_addressed else "cancelled"
+        content = (request.title, request.priority, request.reason, request.service)
+        if name is None or (not previous_name and name != "sent"):
+            continue
+        if name != previous_name:
+            yield Step(name, request)
+        elif name == "sent" and content != previous_content:
+            yield Step("changed", request)
+        previous_name, previous_content = name, content
+
+
+def _state(request_step: str, current_steps: Sequence[Step]) -> State:
+    """Return the state from the sender's last step, and from the steps of the other records' newest versions."""
+    names = {step.name for step in current_steps}
+    task_names = [step.name for step in current_steps if step.version.kind == "task"]
+    last_names = (request_step, *task_names[-1:])
+    conditions: list[tuple[State, bool]] = [
+        ("replied", "replied" in names),
+        ("cancelled", "cancelled" in (request_step, *names)),
+        ("declined", "declined" in last_names),
+        ("completed", "completed" in last_names),
+        ("on-hold", "on-hold" in last_names),
+        ("booked", "booked" in names),
+        ("accepted", not names.isdisjoint(("accepted", "started", "unbooked", "missed"))),
+    ]
+    return next((state for state, applies in conditions if applies), "sent")
+
+
+def _without_repeats(steps: Sequence[Step]) -> list[Step]:
+    """Drop a step that repeats the one before it. Each further document or report is a step of its own."""
+
+    def meaning(step: Step) -> tuple[object, ...]:
+        version = step.version
+        is_distinct = step.name == "changed" or (
+            step.name == "replied" and version.resource_type != "Observation"
+        )
+        return step.name, version.start, is_distinct and version.record
+
+    return [
+        step for index, step in enumerate(steps) if not index or meaning(step) != meaning(steps[index - 1])
+    ]
+
+
+def _performer_ids(request: Resource) -> Iterator[bytes]:
+    for link in parts(request.get("performer")):
+        identifier = mapping(link.get("identifier"))
+        if match := _ORGANIZATION.fullmatch(text(link.get("reference"))):
+            yield bytes.fromhex(match[1])
+        elif identifier.get("system") == _IDENTITY_SYSTEM and _LEDGER_ID.fullmatch(
+            text(identifier.get("value"))
+        ):
+            yield bytes.fromhex(identifier["value"])
+
+
+def _short(phrase: str) -> str:
+    return phrase if len(phrase) <= TEXT_CHARS_MAX else phrase[: TEXT_CHARS_MAX - 1] + "…"

@@ -1,0 +1,217 @@
+"""Apply a change of a referral to the inbox and to the care relationship. The functions here block."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import DatabaseTransaction, care_relationships, following, inbox, referrals
+from consilium.database.care_relationships import Care
+from consilium.database.referrals import Referral
+from consilium.formats import strict
+from consilium.formats.fhir.referrals import OPEN_STATES, Progress
+from consilium.ingest.matching.following_events import OPEN_ORDER_MS
+from consilium.ingest.validation.periods import moment
+
+REPLY_MS: Final = 14 * DAY_MS
+"""How long after its acceptance, or after its appointment, a referral may stay without a reply."""
+
+
+def apply(
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    earlier: Progress | None,
+    institution: bytes,
+    now_ms: int,
+) -> None:
+    """Act on the difference between a referral's earlier and present progress."""
+    progress = referral.progress
+    if progress is None or progress == earlier:
+        return
+    if referral.role == "sender":
+        _tell_sender(transaction, referral, earlier, progress, now_ms)
+        return
+    _tell_recipient(transaction, referral, earlier, progress, now_ms)
+    # An institution's own order already counts, and must not cover the clinician who placed it.
+    if referral.peer != institution:
+        _note_care(transaction, referral, earlier, progress, now_ms)
+
+
+def _name(referral: Referral) -> str:
+    return f"{referral.role} of {referral.request.hex()} with {referral.peer.hex()}"
+
+
+def _item(
+    transaction: DatabaseTransaction, referral: Referral, kind: inbox.Kind, *parts: inbox.Part
+) -> inbox.Item:
+    return inbox.Item(
+        referral.patient,
+        _name(referral),
+        kind,
+        parts,
+        source=referral.peer,
+        is_responsible=True,
+        link=f"#/referrals/{referrals.id_of(transaction, referral).hex()}",
+        patient_name=referral.patient_name,
+    )
+
+
+def _request_part(progress: Progress) -> inbox.Part:
+    request = progress.request
+    return inbox.Part(
+        request.title or request.service or request.resource_type,
+        request.record,
+        request.resource_type,
+        time_ms=progress.steps[0].version.time_ms,
+        is_sensitive=request.is_sensitive,
+    )
+
+
+def _tell_recipient(
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    earlier: Progress | None,
+    progress: Progress,
+    now_ms: int,
+) -> None:
+    """Keep an item open until the recipient answers. A change or a cancellation by the sender opens it again."""
+    patient, name, request = referral.patient, _name(referral), progress.request
+    known_steps = {(step.name, step.version.record) for step in earlier.steps} if earlier else set()
+    has_sender_acted = any(
+        step.version.kind in ("request", "cancellation")
+        and step.name != "completed"
+        and (step.name, step.version.record) not in known_steps
+        for step in progress.steps
+    )
+    part = replace(_request_part(progress), value="" if request.priority == "routine" else request.priority)
+    if earlier is None and progress.state in ("sent", "on-hold"):
+        _drop_informative_item(transaction, referral)
+        item = _item(transaction, referral, "referral" if request.is_referral else "order", part)
+        inbox.add(transaction, item, now_ms)
+    elif earlier and has_sender_acted and (earlier.state in OPEN_STATES or progress.state in OPEN_STATES):
+        part = replace(part, change="withdrawn" if progress.state == "cancelled" else "corrected")
+        if not inbox.add(
+            transaction,
+            _item(transaction, referral, "referral" if request.is_referral else "order", part),
+            now_ms,
+        ):
+            inbox.change(transaction, patient, name, (part,), now_ms)
+    elif earlier and progress.state not in (earlier.state, "sent", "cancelled"):
+        inbox.close(transaction, patient, name, now_ms)
+
+
+def _drop_informative_item(transaction: DatabaseTransaction, referral: Referral) -> None:
+    """Delete the notice of the same referral that a recipient has got because it also follows the whole chart."""
+    for item in inbox.of_patient(transaction, referral.patient):
+        is_same = all(part.record in referral.records for part in item.parts)
+        if item.audience and item.kind == "referral" and is_same:
+            inbox.save(transaction, replace(item, parts=()))
+
+
+def _note_care(
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    earlier: Progress | None,
+    progress: Progress,
+    now_ms: int,
+) -> None:
+    patient, name, request = referral.patient, _name(referral), progress.request
+    is_ended = progress.state in ("cancelled", "declined")
+    if earlier is None or earlier.state != progress.state:
+        care = Care(
+            "referral" if request.is_referral else "order",
+            now_ms,
+            is_finished=progress.state not in OPEN_STATES,
+        )
+        care_relationships.note(transaction, patient, name, None if is_ended else care, now_ms)
+    care_relationships.link_record(
+        transaction, patient, name, request.record, is_sensitive=request.is_sensitive
+    )
+    if is_ended:
+        following.end(transaction, patient, name)
+        return
+    # The orderer, and not the laboratory's own clinicians, then answers for a critical result.
+    follower = following.Follower(
+        patient,
+        name,
+        "received-order",
+        progress.steps[0].version.time_ms,
+        now_ms + OPEN_ORDER_MS,
+        records=(request.record,),
+        references=referral.references,
+        order_numbers=request.order_numbers,
+        is_sensitive=request.is_sensitive,
+        orderer=referral.peer,
+    )
+    following.start(transaction, follower)
+
+
+def _tell_sender(
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    earlier: Progress | None,
+    progress: Progress,
+    now_ms: int,
+) -> None:
+    """Move the time at which the referral comes back, and tell its clinician if it is declined.
+
+    The reply is an item of its own, because the clinician follows the order.
+    """
+    patient, state = referral.patient, progress.state
+    if earlier is not None and (earlier.state, earlier.booking) == (state, progress.booking):
+        return
+    followers = following.stored(transaction, [patient], now_ms)
+    follower = next(
+        (
+            follower
+            for follower in followers
+            if follower.reason in ("order", "referral") and referral.references[0] in follower.references
+        ),
+        None,
+    )
+    if state == "declined":
+        declined = next(step.version for step in reversed(progress.steps) if step.name == "declined")
+        part = replace(
+            _request_part(progress),
+            record=declined.record,
+            resource_type=declined.resource_type,
+            value=declined.reason,
+            time_ms=declined.time_ms,
+            is_sensitive=declined.is_sensitive or progress.request.is_sensitive,
+        )
+        item = replace(
+            _item(transaction, referral, "declined", part), clinician=follower.clinician if follower else b""
+        )
+        if not inbox.add(transaction, item, now_ms):
+            inbox.change(transaction, patient, item.name, (part,), now_ms)
+    if follower is None:
+        return
+    due_name = following.due_name(follower.name)
+    # A request that now names another performer is cancelled only for this one.
+    is_cancelled = state == "cancelled" and progress.steps[-1].version.kind == "cancellation"
+    if state in ("declined", "replied") or is_cancelled:
+        inbox.close(transaction, patient, due_name, now_ms)
+    elif (due_ms := _reply_due_ms(earlier, progress, now_ms)) is not None:
+        inbox.set_due(transaction, patient, due_name, due_ms)
+        until_ms = max(follower.until_ms or 0, due_ms + OPEN_ORDER_MS)
+        following.start(transaction, replace(follower, until_ms=until_ms))
+
+
+def _reply_due_ms(earlier: Progress | None, progress: Progress, now_ms: int) -> int | None:
+    """Return when an open referral now comes back, or None if its time stays. An accepted test keeps its time."""
+    if progress.state == "booked" and progress.booking and progress.booking.start:
+        try:
+            return max(now_ms, moment(progress.booking.start, strict.date_zone()).start_ms) + REPLY_MS
+        except (ValueError, OverflowError):
+            return None
+    was_put_off = earlier is not None and earlier.state in ("booked", "declined", "replied")
+    is_accepted = progress.state == "accepted" and progress.request.is_referral
+    # The request was sent to another member after a refusal, which has ended the wait.
+    is_redirected = earlier is None and progress.request.number > 0
+    return (
+        now_ms + REPLY_MS
+        if progress.state in OPEN_STATES and (was_put_off or is_accepted or is_redirected)
+        else None
+    )

@@ -1,0 +1,335 @@
+"""Read a referral's new records, and then store its state, notify the other party and ask the patient."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import structlog
+from msgspec.structs import replace
+
+from consilium.appkit import deaths
+from consilium.client import notifications
+from consilium.client.operations.charts.scope import Scope
+from consilium.client.operations.network.history import RecordLine
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import DatabaseTransaction, following, member_notices, referrals, staff_merges
+from consilium.database.referrals import Need, Referral
+from consilium.formats.fhir.display import mapping
+from consilium.formats.fhir.patient_details import name_of
+from consilium.formats.fhir.referrals import OPEN_STATES, Version, kind_of, with_content
+from consilium.formats.fhir.values import parts, text
+from consilium.gateway.applications.context import Services
+from consilium.gateway.charts.records import ChartReader
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.referrals import access, effects
+from consilium.gateway.referrals.own_records import Content, addresses_of, belongs, read_own, versions_of
+from consilium.ingest.validation.sender_addresses import DELETED
+from consilium.ledger.errors import Refused
+
+REFERRALS_AT_ONCE: Final = 4
+RETRY_MS: Final = 30_000
+"""The wait after a failed look at a referral. For that long, other gateways also leave the referral to this one."""
+UNANSWERED_REPEAT_MS: Final = 3_600_000
+OPEN_REPEAT_MS: Final = DAY_MS
+"""How often a party repeats its notice, because the other may have restored a backup."""
+CATCH_UP_MS: Final = 60_000
+"""The least time between two notices that bring a restored party up to date."""
+KEPT_MS: Final = 400 * DAY_MS
+"""How long after its last step a referral stays in the worklists."""
+
+_log = structlog.get_logger("gateway")
+
+
+class _Look(NamedTuple):
+    """A referral as it was read. `shareable` are its own records that the other party may read."""
+
+    referral: Referral
+    shareable: tuple[bytes, ...] = ()
+    strays: frozenset[bytes] = frozenset()
+    is_void: bool = False
+
+
+class Refresher:
+    """Looks at the referrals that are due. Several gateways may do so at once."""
+
+    def __init__(self, services: Services, reader: ChartReader) -> None:
+        self._services = services
+        self._session = services.session
+        self._database = services.database
+        self._reader = reader
+        self._requester = FhirRequester(
+            services.session, is_service=True, automated=True, permitted_only=True
+        )
+
+    async def run(self) -> bool:
+        """Look at some referrals that are due, and return whether there were any. Raises Refused `database.*`."""
+        if not await self._database.query(self._is_any_due):
+            return False
+        await asyncio.gather(*map(self._refresh, await self._database.run(self._claim)))
+        return True
+
+    def _is_any_due(self) -> bool:
+        with self._database.read() as transaction:
+            return bool(referrals.due(transaction, self._session.clock_ms, 1))
+
+    def _claim(self) -> list[Referral]:
+        now_ms = self._session.clock_ms
+        with self._database.write() as transaction:
+            claimed = referrals.due(transaction, now_ms, REFERRALS_AT_ONCE)
+            for referral in claimed:
+                referrals.save(transaction, referral, now_ms + RETRY_MS)
+            return claimed
+
+    async def _refresh(self, referral: Referral) -> None:
+        try:
+            look = await self._look(referral)
+        except Refused as refusal:
+            _log.warning("referrals.postponed", code=refusal.code)
+            return
+        if new_needs := await self._database.run(self._store, look):
+            is_sensitive = any(version.is_sensitive for version in look.referral.versions) or any(
+                need.is_sensitive for need in new_needs
+            )
+            await notifications.notify(self._session, referral.patient, representatives=not is_sensitive)
+
+    # --- reading ---
+
+    async def _look(self, referral: Referral) -> _Look:
+        """Read the sender's records and then the recipient's, because only a request that names both joins them."""
+        own_id, patient = self._session.identity, referral.patient
+        sender, recipient = (own_id, referral.peer) if referral.role == "sender" else (referral.peer, own_id)
+        histories = await versions_of(self._session, patient, referral.records)
+        request = next((history for history in histories if history[0].record == referral.request), None)
+        if request is None or request[0].author != sender or request[-1].erased:
+            # This node may not have the request's block yet. The sender repeats its notice in any case.
+            return _Look(
+                referral, is_void=request is not None or self._is_older(referral, UNANSWERED_REPEAT_MS)
+            )
+        scope = await access.scope_for(self._session, own_id, patient)
+        is_stopped = referral.role == "sender" and await self._database.query(self._is_stopped, patient)
+        ordered = sorted(histories, key=lambda history: history is not request)
+        referral = replace(referral, versions=_relinked(referral.versions, histories))
+        strays: set[bytes] = set()
+        for author in dict.fromkeys((sender, recipient)):
+            if author == own_id or not is_stopped:
+                authored = [history for history in ordered if history[0].author == author]
+                referral = await self._read(referral, authored, scope, strays)
+            if referral.progress is None:
+                is_read = any(version.record == request[-1].record for version in referral.versions)
+                return _Look(referral, is_void=is_read or request[-1].record in strays)
+        referral = referrals.with_records(referral, [version.record for version in referral.versions])
+        if referral.role == "recipient" and not referral.patient_name and not referral.notified_ms:
+            referral = replace(referral, patient_name=await self._patient_name(patient))
+        return (await self._with_access(referral, histories, scope))._replace(strays=frozenset(strays))
+
+    async def _read(
+        self, referral: Referral, histories: Sequence[Sequence[RecordLine]], scope: Scope, strays: set[bytes]
+    ) -> Referral:
+        """Add the unread versions of one party's records, and add those that do not belong to `strays`."""
+        own_id = self._session.identity
+        is_self, read_ids = referral.peer == own_id, {version.record for version in referral.versions}
+        unread = [
+            (history, number, line)
+            for history in histories
+            for number, line in enumerate(history)
+            if line.visible and not line.is_placeholder and line.record not in read_ids
+        ]
+        contents = await self._contents(referral, histories, [line for _, _, line in unread], scope)
+        for history, number, line in unread:
+            if (content := contents.get(line.record)) is None:
+                if line.record in contents:
+                    referral = replace(referral, withheld=(*referral.withheld, line.record))
+                continue
+            is_by_sender = (line.author == own_id) == (referral.role == "sender")
+            kind = kind_of(
+                content.resource,
+                is_by_sender=is_by_sender or is_self,
+                is_by_recipient=not is_by_sender or is_self,
+            )
+            # The other party's notice may name any record, so an own one must itself say that it belongs.
+            is_known = any(version.resource == history[0].record for version in referral.versions)
+            is_own_match = any(
+                belongs(content, replace(referral, role=role)) for role in referrals.NOTICE_KINDS
+            )
+            if kind == "request":
+                is_match = history[0].record == referral.request
+            else:
+                is_match = line.author != own_id or is_known or is_own_match
+            if kind is None or not is_match:
+                strays.add(line.record)
+                continue
+            is_sensitive = not access.compartments_of([line]) <= set(scope.general)
+            version = Version(line.record, history[0].record, number, line.anchored_ms, is_sensitive, kind)
+            is_deleted = DELETED in parts(mapping(content.resource.get("meta")).get("tag"))
+            recipient = referral.peer if referral.role == "sender" else own_id
+            version = with_content(version, content.resource, recipient, is_deleted=is_deleted)
+            referral = replace(
+                referral, versions=(*referral.versions, replace(version, addresses=content.addresses))
+            )
+            if kind == "request" and (name := text(mapping(content.resource.get("subject")).get("display"))):
+                referral = replace(referral, patient_name=name)
+        return referral
+
+    async def _contents(
+        self,
+        referral: Referral,
+        histories: Sequence[Sequence[RecordLine]],
+        lines: Sequence[RecordLine],
+        scope: Scope,
+    ) -> dict[bytes, Content | None]:
+        """Decrypt own records, and request the other party's if the consent covers them. A withheld one is None."""
+        own_id = self._session.identity
+        contents: dict[bytes, Content | None] = {}
+        for line in lines:
+            if line.author == own_id and (content := await read_own(self._session, line.record)) is not None:
+                contents[line.record] = content
+        requested_ids = {
+            line.record for line in lines if line.author == referral.peer != own_id and scope.permits(line)
+        }
+        if requested_ids := requested_ids.difference(referral.withheld):
+            all_lines = [line for history in histories for line in history]
+            entries = await self._reader.read_some(
+                self._requester, referral.patient, own_id, all_lines, requested_ids
+            )
+            for record_id in requested_ids:
+                entry = entries.get(record_id)
+                contents[record_id] = entry and Content(
+                    record_id, entry.resource, addresses_of(entry.type, record_id)
+                )
+        return contents
+
+    async def _patient_name(self, patient: bytes) -> str:
+        """Return the name in the chart, because a recipient often has no Patient of its own."""
+        with suppress(Refused):  # The item then has no name, and still leads to the chart.
+            if self._services.read_person is not None:
+                chart = await self._services.read_person(
+                    self._requester.for_excerpt("Patient"), patient, ("Patient",), False
+                )
+                return next(
+                    filter(None, (name_of(record.resource) for record in chart.chart.of_types("Patient"))), ""
+                )
+        return ""
+
+    async def _with_access(
+        self, referral: Referral, histories: Sequence[Sequence[RecordLine]], scope: Scope
+    ) -> _Look:
+        """Find the own records that the other party may read, and the access that either party lacks."""
+        own_id, patient, progress = self._session.identity, referral.patient, referral.progress
+        read_ids = {version.record for version in referral.versions}
+        own_lines = [
+            line
+            for history in histories
+            for line in history
+            if line.author == own_id and line.record in read_ids
+        ]
+        if referral.peer == own_id or progress is None:
+            return _Look(referral, tuple(line.record for line in own_lines))
+        peer_scope = await access.scope_for(self._session, referral.peer, patient)
+        current = access.compartments_of([line for line in own_lines if line.later is None])
+        request_lines = [line for line in own_lines if line.record == progress.request.record]
+        is_waiting, needs = not all(map(peer_scope.permits, request_lines)), list[Need]()
+        if referral.role == "recipient" and progress.state != "cancelled":
+            needs = access.need_of(referral.peer, peer_scope, current)
+        elif referral.role == "sender" and progress.state in OPEN_STATES:
+            lacks_basis = await access.lacks_write_basis(self._session, referral.peer, patient)
+            needs = access.need_of(referral.peer, peer_scope, current, lacks_basis=lacks_basis)
+            needs += access.need_of(own_id, scope, {*scope.general, *access.compartments_of(request_lines)})
+        if needs and await deaths.has_died(self._session, self._database, [patient]):
+            needs = []
+        # A recipient learns nothing of a referral that it may not read, or that ended before it could.
+        is_silent = (
+            referral.role == "sender"
+            and not referral.shared
+            and (is_waiting or progress.state not in OPEN_STATES)
+        )
+        shareable = () if is_silent else tuple(line.record for line in own_lines if peer_scope.permits(line))
+        return _Look(replace(referral, needs=tuple(needs), is_waiting=is_waiting), shareable)
+
+    def _is_stopped(self, patient: bytes) -> bool:
+        with self._database.read() as transaction:
+            accounts = staff_merges.patient_of(transaction, patient).accounts
+            return following.stopped_ms(transaction, accounts) is not None
+
+    def _is_older(self, referral: Referral, duration_ms: int) -> bool:
+        return self._session.clock_ms >= referral.changed_ms + duration_ms
+
+    # --- storing ---
+
+    def _store(self, look: _Look) -> set[Need]:
+        """Store a look with all its effects, and return the needs about which the patient has not yet heard."""
+        now_ms, referral = self._session.clock_ms, look.referral
+        with self._database.write() as transaction:
+            stored = referrals.current(transaction, referral)
+            if stored is None or stored.wakeups != referral.wakeups:
+                return set()  # The look is out of date, and the referral is due again.
+            earlier, progress = stored.progress, referral.progress
+            if progress is not None and (earlier is None or earlier.steps != progress.steps):
+                referral = replace(referral, changed_ms=now_ms)
+            if look.is_void or self._is_older(referral, KEPT_MS if progress else member_notices.KEPT_MS):
+                access.propose(transaction, stored, (), now_ms)
+                referrals.delete(transaction, stored)
+                return set()
+            referral = replace(
+                referral,
+                records=tuple(record_id for record_id in referral.records if record_id not in look.strays),
+            )
+            access.propose(transaction, stored, referral.needs, now_ms)
+            effects.apply(transaction, referral, earlier, self._session.identity, now_ms)
+            repeat_ms = _repeat_ms(referral)
+            referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
+            wait_ms = (
+                RETRY_MS
+                if progress is None and not self._is_older(referral, UNANSWERED_REPEAT_MS)
+                else repeat_ms
+            )
+            referrals.save(transaction, referral, now_ms + wait_ms)
+            return set(referral.needs) - set(stored.needs)
+
+
+def _relinked(versions: Sequence[Version], histories: Sequence[Sequence[RecordLine]]) -> tuple[Version, ...]:
+    """Drop the versions that have left the chart, and apply the links that the ledger has made since they were read."""
+    places = {
+        line.record: (history[0].record, number)
+        for history in histories
+        for number, line in enumerate(history)
+        if line.visible
+    }
+    return tuple(
+        replace(version, resource=places[version.record][0], number=places[version.record][1])
+        for version in versions
+        if version.record in places
+    )
+
+
+def _repeat_ms(referral: Referral) -> int:
+    state = referral.progress.state if referral.progress else "waiting"
+    if state == "sent" and referral.role == "sender":
+        return UNANSWERED_REPEAT_MS
+    return OPEN_REPEAT_MS if state in OPEN_STATES or referral.needs else KEPT_MS
+
+
+def _notified(
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    shareable: tuple[bytes, ...],
+    repeat_ms: int,
+    now_ms: int,
+) -> Referral:
+    """Queue a notice if the other party has something to learn. It also names that party's own records."""
+    has_news = not set(shareable) <= set(referral.shared)
+    if not shareable or not (
+        has_news or referral.is_peer_behind or now_ms >= referral.notified_ms + repeat_ms
+    ):
+        return referral
+    due_ms = now_ms if has_news else max(now_ms, referral.notified_ms + CATCH_UP_MS)
+    peer_kinds = ("request", "letter", "cancellation")
+    peer_ids = (
+        version.record
+        for version in referral.versions
+        if (version.kind in peer_kinds) == (referral.role == "recipient")
+    )
+    member_notices.send(transaction, replace(referral.notice, records=(*peer_ids, *shareable)), due_ms)
+    return replace(referral, shared=shareable, notified_ms=due_ms, is_peer_behind=False)
