@@ -1,7 +1,7 @@
 """Expose the installed LevelDB binding under one name.
 
 plyvel has wheels for few platforms. Elsewhere, a compatible fork is installed: `pyproject.toml` selects it, and
-docs/adr/0048-forks-of-plyvel.md explains why. No other module imports a binding. Replace the binding here, or the
+docs/adr/0085 explains why. No other module imports a binding. Replace the binding here, or the
 engine behind `storage.kv.KeyValue`.
 """
 

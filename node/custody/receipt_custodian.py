@@ -8,7 +8,7 @@ compared with the local clock. Once a quorum has responded, that fallback is dis
 
 There are two limits. A receipt exists only once the next block certifies the state, so a revocation takes effect
 here one block later. Receipts cannot prove that a list is complete, so decisions on whole compartments are
-rejected. See docs/adr/0046.
+rejected. See docs/adr/0097.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Refuse the state that the Python package of release ef180154 misreads from protocol version 5 on (ADR 172).
+"""Refuse the state that the Python package of release ef180154 misreads from protocol version 5 on (ADR 6).
 
 That package does not name its version. Neither does 0.3.0, which reads this state correctly, so the node refuses such
 clients only if its folder has the file `refuse-outdated-clients`.

@@ -1,4 +1,4 @@
-"""Record which keys have changed, so that a backup reads only those (docs/adr/0223-backups-read-what-changed.md).
+"""Record which keys have changed, so that a backup reads only those (docs/adr/0092-institution-backup-format.md).
 
 A record lasts only as long as its process. After a restart or a crash there is none, and a backup compares everything.
 """

@@ -1,4 +1,4 @@
-"""The rules that an application gives the node for its enrolment tags (docs/adr/0115)."""
+"""The rules that an application gives the node for its enrolment tags (docs/adr/0050)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Continue a record past the ledger's limit of versions (docs/adr/0103).
+"""Continue a record past the ledger's limit of versions (docs/adr/0182).
 
 The ledger links at most VERSIONS_MAX versions in a chain. The next version starts a new chain, under an id that derives
 from the id of the full chain's last version. Readers therefore join the chains without decrypting anything.

@@ -10,7 +10,7 @@ from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import Refused
 
 REFUSE_OUTDATED_FILE: Final = "refuse-outdated-clients"
-"""An empty file that acts as a setting, because earlier packages reject a configuration with a new key (ADR 172)."""
+"""An empty file that acts as a setting, because earlier packages reject a configuration with a new key (ADR 6)."""
 CONFIG_FILE: Final = "consilium.toml"
 CARD_FILE: Final = "card.json"
 WALLET_FILE: Final = "institution.wallet"

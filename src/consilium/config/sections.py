@@ -514,7 +514,7 @@ class PatientsSection(Section, frozen=True):
 
 
 class CarryingSection(Section, frozen=True):
-    """The relaying of operations that people sign at home, such as visit bookings (docs/adr/0075)."""
+    """The relaying of operations that people sign at home, such as visit bookings (docs/adr/0026)."""
 
     hands_in: Annotated[
         bool,

@@ -1,7 +1,7 @@
 """Find the settings that strict mode (`[node] strict`) rejects, each with the change that the operator must make.
 
 The checks read only the process's own configuration. A condition of the network must never stop a validator, so
-`consilium doctor` reports those conditions instead (docs/adr/0208).
+`consilium doctor` reports those conditions instead (docs/adr/0177).
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The routes behind the operator's console and the auditor's workspace (ADR 154)."""
+"""The routes behind the operator's console and the auditor's workspace (ADR 181)."""

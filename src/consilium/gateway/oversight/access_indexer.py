@@ -162,7 +162,7 @@ class AccessIndexer:
         )
 
     async def _mark_unrelated(self, parts: Sequence[Part]) -> None:
-        """Mark the reads that no relationship covered. Only the reader's own institution can know that (ADR 220)."""
+        """Mark the reads that no relationship covered. Only the reader's own institution can know that (ADR 177)."""
         institution = self.session.identity.hex()
         parts = [part for part in parts if needs_relationship(part.access, institution)]
         if not parts:

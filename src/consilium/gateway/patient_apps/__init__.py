@@ -8,5 +8,5 @@
 The application reads as the patient's guest, so the ledger decides and logs each read. The gateway holds the guest's
 key and never the patient's.
 
-Source: HL7 SMART App Launch 2.2.0, app-launch.html; US Core 6.1.0; ADR 136.
+Source: HL7 SMART App Launch 2.2.0, app-launch.html; US Core 6.1.0; ADR 58.
 """

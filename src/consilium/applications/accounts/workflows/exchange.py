@@ -1,4 +1,4 @@
-"""Exchange a traceable voucher for untraceable ones that an institution issued in advance (docs/adr/0126).
+"""Exchange a traceable voucher for untraceable ones that an institution issued in advance (docs/adr/0068).
 
 The ledger shows only that the institution redeemed the old voucher. The new ones are handed over off the chain, so no
 transaction connects them to it.

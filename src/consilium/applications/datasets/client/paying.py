@@ -1,5 +1,5 @@
 """Pool the patients' revenue shares from many orders and pay them as equal vouchers, one for each patient
-(docs/adr/0167).
+(docs/adr/0068).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Issue each order once, even if two commands run at the same time (docs/adr/0119).
+"""Issue each order once, even if two commands run at the same time (docs/adr/0198).
 
 The transaction that issues a prescription also takes a state key for each of the order's identifiers. The key is an
 HMAC under the institution's secret, and its entry, the *mark*, is a slip without a private key. The ledger refuses a

@@ -1,7 +1,7 @@
 """The monthly goals that a clinic can reward, and a patient's participation in them.
 
 A goal names no medication and no condition. Its reward is an ordinary attendance code, so the ledger does not show
-which goal a member has met (docs/adr/0216).
+which goal a member has met (docs/adr/0068).
 """
 
 from __future__ import annotations

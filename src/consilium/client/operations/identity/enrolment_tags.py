@@ -2,7 +2,7 @@
 
 Any member can evaluate the OPRF for any use, because the key members see only a blinded point. Its output therefore
 is never published. It only locates a random tag in the database of the institution that enrolled the person.
-That institution checks who asks, logs the lookup for the person, and can delete the link (docs/adr/0115).
+That institution checks who asks, logs the lookup for the person, and can delete the link (docs/adr/0050).
 """
 
 from __future__ import annotations
