@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from pathlib import Path
+
+import pytest
 
 from tests.architecture.rules import PROJECT
 
@@ -20,3 +23,14 @@ def code_blocks(page: str, language: str) -> list[str]:
     """Return a page's code blocks in one language. `page` is its path in the repository."""
     text = (PROJECT / page).read_text(encoding="utf-8")
     return re.findall(rf"^```{language}\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
+
+
+def project_files() -> list[Path]:
+    """Files that are committed or would be: what git neither ignores nor has deleted."""
+    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
+    try:
+        listed = subprocess.run(command, cwd=PROJECT, capture_output=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip("this is no git checkout: what belongs to the project cannot be told")
+    paths = [PROJECT / name for name in listed.decode().split("\0") if name]
+    return [path for path in paths if path.is_file() and not path.is_symlink()]

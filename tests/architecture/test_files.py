@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-import subprocess
-from pathlib import Path
 
 import pytest
 
+from tests.architecture.docs_fixtures import project_files
 from tests.architecture.rules import PROJECT
 
 MACHINE_PATH = re.compile(
@@ -17,22 +16,11 @@ EMPTY_NAMES = {"utils", "helpers", "manager", "common", "misc"}
 BINARY = {".bin", ".png", ".ico", ".woff2", ".zip", ".pdf", ".pyc"}
 
 
-def _project_files() -> list[Path]:
-    """Files that are committed or would be: what git neither ignores nor has deleted."""
-    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
-    try:
-        listed = subprocess.run(command, cwd=PROJECT, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip("this is no git checkout: what belongs to the project cannot be told")
-    paths = [PROJECT / name for name in listed.decode().split("\0") if name]
-    return [path for path in paths if path.is_file() and not path.is_symlink()]
-
-
 @pytest.mark.integration
 def test_no_file_contains_a_machine_specific_path() -> None:
     found = [
         f"{path.relative_to(PROJECT)}:{number}: {line.strip()[:120]}"
-        for path in _project_files()
+        for path in project_files()
         if path.suffix not in BINARY
         and MACHINE_PATH.search(text := path.read_text(encoding="utf-8", errors="replace"))
         for number, line in enumerate(text.splitlines(), start=1)
@@ -54,6 +42,6 @@ def test_portable_paths_are_not_flagged(text: str) -> None:
 @pytest.mark.integration
 def test_no_module_has_a_generic_name() -> None:
     names = [
-        path for path in _project_files() if path.suffix == ".py" and set(path.stem.split("_")) & EMPTY_NAMES
+        path for path in project_files() if path.suffix == ".py" and set(path.stem.split("_")) & EMPTY_NAMES
     ]
     assert [str(path.relative_to(PROJECT)) for path in names] == []

@@ -20,6 +20,7 @@ DEFAULT, INTEGRATION, EXTENDED, SAFETY = TIERS = ("default", "integration", "ext
 WHOLE_TIER = "."
 APPLICATIONS = "src/consilium/applications"
 PAGE_CHECKS = (
+    "tests/architecture/test_decision_records.py",
     "tests/architecture/test_docs.py",
     "tests/architecture/test_files.py",
     "tests/architecture/test_manual.py",
