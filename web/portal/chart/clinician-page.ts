@@ -137,7 +137,7 @@ class ClinicianPage extends Part implements ChartPage {
       id: "note", label: t("chart.note"), isHidden: !(scope && access === "open") && records.length === 0,
       panel: () => html`<cs-note .session=${this.shift.session} .shift=${this.shift} .path=${[this.patient, this.source.purpose]} .chart=${this}></cs-note>`,
     };
-    const entries = ["order", "entry"].map((id): ChartAction =>
+    const entries = ["order", "refer", "entry"].map((id): ChartAction =>
       ({ id, label: t(`chart.${id}`), isHidden: note.isHidden, panel: () => html`<cs-new-entry .chart=${this} .panel=${id}></cs-new-entry>` }));
     const added = this.#extensions.flatMap((extension) => extension.actions?.() ?? []);
     const plans: ChartAction = {

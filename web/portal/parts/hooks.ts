@@ -126,6 +126,8 @@ export interface Hooks {
   };
   contacts: {
     contactOf(session: Session, institution: string): Promise<Contact | null>;
+    /** Returns the services that an institution lists, to which a clinician can refer. */
+    servicesOf(session: Session, institution: string): Promise<{ id: string; name: string }[]>;
   };
   inbox: {
     /** Returns the address of a patient's message threads, or null if the staff member may not read them. */

@@ -1,6 +1,7 @@
 // The portal's own pages for patients. navigation.ts arranges them together with the applications' pages.
 
 import type { Listed } from "../areas.js";
+import { patientPage as referralsPage } from "../referrals/index.ts";
 import de from "./texts/de.ts";
 import en from "./texts/en.ts";
 
@@ -14,6 +15,7 @@ export const pages: Listed[] = [
   { name: "medicines", group: "medicines", element: "cs-medications", load: chartPages },
   { name: "records", group: "records", element: "cs-records", load: chartPages, shortcuts: ["records/results"] },
   { name: "vaccinations", group: "records", element: "cs-immunizations", load: chartPages },
+  referralsPage,
   { name: "uploads", group: "records", element: "cs-uploads", load: () => import("../uploads/page.ts"), isSecondary: true, shortcuts: ["uploads"] },
   { name: "corrections", group: "records", element: "cs-corrections", load: () => import("../corrections/page.ts"), isSecondary: true },
   { name: "download", group: "records", element: "cs-download", load: () => import("../chart/download-page.ts") },
