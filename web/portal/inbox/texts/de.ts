@@ -40,6 +40,7 @@ export default {
   "today.kind.referral": "Überweisung",
   "today.kind.order": "Auftrag",
   "today.kind.overdue-order": "Auftrag ohne Befund",
+  "today.kind.declined": "Vom Empfänger abgelehnt",
   "today.kind.overdue-referral": "Überweisung ohne Antwort",
   "today.kind.task": "Aufgabe",
   "today.kind.message": "Unbeantwortete Nachricht",

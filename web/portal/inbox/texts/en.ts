@@ -40,6 +40,7 @@ export default {
   "today.kind.referral": "Referral",
   "today.kind.order": "Order",
   "today.kind.overdue-order": "Order without a result",
+  "today.kind.declined": "Declined by the recipient",
   "today.kind.overdue-referral": "Referral without an answer",
   "today.kind.task": "Task",
   "today.kind.message": "Message that needs a reply",
