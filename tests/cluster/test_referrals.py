@@ -200,6 +200,7 @@ async def test_a_referral_and_an_order_go_from_one_ehr_to_another_and_back(reser
             )
             await create(sending, sender, letter(patient, "57133-1", text, context={"related": based_on}))
             await expect_state(recipient, "recipient", referral_id, "booked")
+            await expect_inbox(lee)
             await expect_inbox(moss)
 
             text = "Dear colleague, we saw Mrs Quillon today. Please stop ramipril, and check her creatinine in a week."

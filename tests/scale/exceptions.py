@@ -72,7 +72,7 @@ UNMEASURED: Final = {
         acts.carry corrections.request custodian.conditions custodian.deposit disclosures.log events.unsubscribe
         letters.leave notifications.configure notifications.notify patients.deposit patients.forget patients.install
         patients.leave patients.register patients.take patients.withdraw records.upload rooms.say summary.deposit
-        tags.store tags.unlink transaction.commit vault.put
+        notices.send tags.store tags.unlink transaction.commit vault.put
         """,
     ),
     **_each("It is a stream, and has no end at which to count.", "RPC", "events.subscribe rooms.hear"),

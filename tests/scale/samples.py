@@ -52,6 +52,7 @@ IDS: Final = {
     "draft": "doctor /apps/claims/drafts drafts 0 id",
     "member": "doctor /apps/claims/desk/members rows 0 id",
     "item": "doctor /staff/inbox?limit=100 items application= id",
+    "referral": "doctor /staff/referrals?role=sender referrals 0 id",
     "thread": "doctor /apps/messages/threads rows 0 thread id",
     "inquiry": "doctor /apps/questions/inquiries 0 id",
     "aggregation": "doctor /apps/questions/aggregations 0 id",
@@ -104,6 +105,7 @@ GETS: Final = {
         /apps/directory/fhir/Organization /apps/directory/fhir/Organization/{organization}
         /apps/directory/bulk/Organization.ndjson
         /staff/merges/{patient}/{other} /staff/inbox?limit=1 /staff/inbox/{item} /staff/following/{patient}
+        /staff/referrals /staff/referrals/{referral} /fhir/ServiceRequest/$referrals
         /cds-services/care-plans/Patient/{patient} /staff/charts/{patient} /staff/unfinished/{patient}
         /fhir/Patient/{patient}/$everything /fhir/Patient/{patient}/$summary /fhir/Patient/{patient}/Condition
         /fhir/Patient/$ihe-pix?sourceIdentifier={system}|{number} /fhir/Patient?identifier={system}|{number}
@@ -216,6 +218,18 @@ WRITES: Final = (
             "interpretation": [{"coding": [{"system": INTERPRETATIONS, "code": "HH"}]}],
         },
     ),
+    (
+        "doctor",
+        "/fhir/ServiceRequest",
+        {
+            "resourceType": "ServiceRequest",
+            "status": "active",
+            "intent": "order",
+            "code": {"text": "Kidney clinic"},
+            "subject": {"reference": "Patient/{patient}"},
+            "performer": [{"reference": "Organization/{hospital}"}],
+        },
+    ),
     ("doctor", "/staff/unfinished/{patient}", {"text": "She has a cough.", "after": 0}),
     ("supplier", "/apps/supply/epcis/queries", {"name": "receipts", "query": {"EQ_bizStep": ["receiving"]}}),
     (
@@ -249,6 +263,7 @@ PATIENT_CALLS: Final = (
     "claims.status",
     "messages.overview",
     "prescription.inbox",
+    "referrals.list",
     "rewards.goals",
     "visit.appointments",
 )
@@ -279,6 +294,7 @@ class Samples:
         codes = [entry.code for entry in demo.state.roles["pharmacist"].codes]
         self._ids = {
             "patient": patient.account.hex(),
+            "hospital": demo.session(DemoSite.HOSPITAL).identity.hex(),
             "other": demo.patients[1].account.hex(),
             "system": patient.identifier["system"],
             "number": patient.identifier["value"],

@@ -675,6 +675,7 @@ export default {
   "node.key_not_taken": ["The ledger lists a new key for this node, but the node did not switch to it in time.", "Check `consilium node status` and the node's log. Start the node if it is stopped; a running node switches keys automatically."],
   "node.not_admitted": ["The member institutions have not yet voted to admit this node to the network.", "Ask the members that have not voted. On their nodes, `consilium governance list` shows the proposal, and `consilium governance vote PROPOSAL` approves it."],
   "node.removed": ["The institutions voted to remove this node from the validator set. Peers disconnect it, and it receives no more blocks.", "Ask a validator's institution for the reason. A new vote can readmit the node: `consilium governance propose --add-validator card.json`. After a proven fault, the node needs a new key."],
+  "notices.too_many": ["This member has received too many notices from the sender, or has not yet handled them.", "Wait, because the sender's gateway tries again. If it persists, ask the member to check its gateway."],
   "notifications.bad_address": ["This is not a valid email address.", "Enter an address such as name@example.com."],
   "notifications.bad_subscription": ["The institution cannot use this browser's push subscription.", "Use another browser, or ask the operator to add its push service to `push_hosts`."],
   "notifications.code_expired": ["The confirmation code has expired, or too many wrong codes were entered.", "Enter the email address again to get a new code."],

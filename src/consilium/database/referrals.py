@@ -61,7 +61,7 @@ class Referral(msgspec.Struct, frozen=True):
         peer: The other party.
         records: The records that belong to it, or that the peer has named.
         versions: What the records that were read say.
-        withheld: The records that a consent's conditions have withheld. They are requested again after a new consent.
+        withheld: The other party's records that were requested in vain. They are requested again after a new consent.
         is_waiting: Whether the patient has yet to let the recipient read the request.
         shared: The own records that the last notice to the peer named.
         notified_ms: When that notice was due.
@@ -89,6 +89,13 @@ class Referral(msgspec.Struct, frozen=True):
     def progress(self) -> Progress | None:
         """The steps and the state, or None if the request has not been read."""
         return progress_of(self.versions, is_waiting=self.is_waiting)
+
+    @property
+    def has_unread_records(self) -> bool:
+        """Whether any of its records has been neither read nor withheld."""
+        return bool(
+            set(self.records).difference(self.withheld, (version.record for version in self.versions))
+        )
 
     @property
     def notice(self) -> Notice:

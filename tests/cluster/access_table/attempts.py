@@ -361,6 +361,37 @@ async def read_notifications(hospital, http):
     return " ".join(patient_id for patient_id, result_id in result_ids.items() if result_id in events.text)
 
 
+def list_referrals(label):
+    async def read(hospital, actor, patient):
+        path = "/fhir/ServiceRequest/$referrals?role=sender"
+        reply = await once(hospital, (path, actor.http.token), partial(actor.http.get, path))
+        return patient.records[label].hex() in accepted(reply).text
+
+    return read
+
+
+def follow_referral(label):
+    async def read(hospital, actor, patient):
+        institution = hospital.institution.identity
+        channel = await PatientChannel.open(actor.session, "referrals", institution, patient.identity)
+        return patient.records[label].hex().encode() in await channel.call("list")
+
+    return read
+
+
+ATTEMPTS["List a referral at the gateway"] = list_referrals("referral")
+ATTEMPTS["List an HIV referral at the gateway"] = list_referrals("hiv referral")
+ATTEMPTS["See a referral's steps in the portal"] = follow_referral("referral")
+ATTEMPTS["See an HIV referral's steps in the portal"] = follow_referral("hiv referral")
+
+
+@attempt("Send a member's notice about a referral")
+async def send_notice(hospital, actor, patient):
+    notice, institution = calls.MemberNotice("referral", new_id().hex()), hospital.institution.identity
+    await send(actor.session, institution, calls.NOTIFY_MEMBER, patient.identity, notice, calls.Accepted)
+    return True
+
+
 @attempt("Hand the patient over")
 async def hand_over(hospital, actor, patient):
     note = {"patient": patient.id, "name": "Table", "text": new_id().hex()}

@@ -26,7 +26,7 @@ from consilium.contracts.kernel.classes import HIV
 from consilium.gateway.patient_apps.guests import PASSCODE, approval_digest
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.access_table.page import REPRESENTATIVES, STAFF, STATES
-from tests.cluster.application_gateway import RECORD_NUMBERS, Caller, gateway_of
+from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, Caller, gateway_of
 from tests.cluster.founded_network import command
 from tests.unit.formats.decision_support.examples import allergy, concept
 
@@ -284,6 +284,23 @@ class Hospital:
 
         await asyncio.gather(*map(update, self.patients.values()))
 
+    async def refer_patients(self):
+        """Refer each patient to the hospital's own clinics, once for ordinary care and once for HIV."""
+        colleague = await self.gateway.person(self.wallets["colleague"])
+
+        async def refer(patient, label, code):
+            referral = {"resourceType": "ServiceRequest", "status": "active", "intent": "order"}
+            referral |= {"code": concept(code), "subject": {"reference": f"Patient/{patient.id}"}}
+            referral["performer"] = [{"reference": f"Organization/{self.institution.identity.hex()}"}]
+            reply = await colleague.post("/fhir/ServiceRequest", referral)
+            assert reply.status == 201, reply.text
+            patient.records[label] = bytes.fromhex(reply.json["id"])
+            path = "/staff/referrals?role=sender"
+            await LOCAL_POLL.poll(lambda: colleague.get(path), lambda page: reply.json["id"] in page.text)
+
+        for label, code in (("referral", ASTHMA), ("hiv referral", HIV_INFECTION)):
+            await asyncio.gather(*(refer(patient, label, code) for patient in self.patients.values()))
+
 
 @asynccontextmanager
 async def running_hospital():
@@ -303,6 +320,7 @@ async def running_hospital():
             "clients", "add", "diary", "--name", "Diary", "--redirect", REDIRECT, "--for-patients"
         )
         await hospital.index_patients()
+        await hospital.refer_patients()
         await asyncio.gather(*map(hospital.connect_app, hospital.patients.values()))
         await cluster.pass_time(seconds=SETUP_MS // 1000 + 60)
         await hospital.change_states()

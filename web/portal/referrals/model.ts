@@ -66,5 +66,5 @@ export async function referralsOf(session: Session, patient: string): Promise<{ 
   });
   // A member with an earlier release knows no referrals.
   const isSilent = (answer: PromiseSettledResult<unknown>) => answer.status === "rejected" && answer.reason?.code !== "rpc.unknown_method";
-  return { referrals: referrals.toSorted((a, b) => b.steps[0].time_ms - a.steps[0].time_ms), silent: members.filter((_, index) => isSilent(answers[index])) };
+  return { referrals: referrals.toSorted((a, b) => b.needs.length - a.needs.length || b.steps[0].time_ms - a.steps[0].time_ms), silent: members.filter((_, index) => isSilent(answers[index])) };
 }

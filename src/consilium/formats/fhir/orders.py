@@ -13,6 +13,7 @@ CRITICAL_FLAGS: Final = ("HH", "LL", "AA")
 """The interpretation codes of a critical result, in FHIR and in HL7 v2's OBX-8."""
 _REFERRAL_CODES: Final = ("3457005", "103696004", "306206005", "44383000")
 """The SNOMED CT codes of a referral, of one to a specialist or to a service, and of one for a consultation."""
+_REFERRAL_NOTE: Final = ("http://loinc.org", "57133-1")
 
 
 def is_referral(order: Resource) -> bool:
@@ -47,7 +48,19 @@ def order_links(result: Resource) -> list[dict[str, Any]]:
 def belongs_to_order(
     result: Resource, order_references: Collection[str], order_numbers: Collection[tuple[str, str]]
 ) -> bool:
-    """Return whether a result or a letter names an order by a reference or by an identifier."""
+    """Return whether a result or a letter answers an order. The referral's own letter names it, but is no answer."""
+    return not is_referral_letter(result) and names_order(result, order_references, order_numbers)
+
+
+def is_referral_letter(document: Resource) -> bool:
+    """Return whether a document's type says that it accompanies a referral."""
+    return _REFERRAL_NOTE in codes(document.get("type"))
+
+
+def names_order(
+    result: Resource, order_references: Collection[str], order_numbers: Collection[tuple[str, str]]
+) -> bool:
+    """Return whether a record names an order by a reference or by an identifier."""
     links = order_links(result)
     return any(text(link.get("reference")) in order_references for link in links) or any(
         not _identifier_pairs(element).isdisjoint(order_numbers) for element in (result, *links)

@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.display import concept_text, mapping
-from consilium.formats.fhir.values import codes, parts, text
+from consilium.formats.fhir.values import parts, text
 
 Resource = Mapping[str, Any]
 Kind = Literal["request", "letter", "cancellation", "task", "appointment", "reply"]
@@ -31,7 +31,6 @@ LINKS_MAX: Final = 16
 DOCUMENT_TYPES: Final = ("Composition", "DocumentReference")
 RESULT_TYPES: Final = ("DiagnosticReport", "Observation")
 _IDENTITY_SYSTEM: Final = "urn:consilium:identity"
-_REFERRAL_NOTE: Final = ("http://loinc.org", "57133-1")
 _ORGANIZATION: Final = re.compile(r"(?:.*/)?Organization/([0-9a-f]{32})")
 _LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
 _STEPS: Final[Mapping[Kind, Mapping[str, str]]] = {
@@ -128,7 +127,7 @@ def kind_of(resource: Resource, *, is_by_sender: bool, is_by_recipient: bool) ->
     if resource_type == "ServiceRequest":
         return "request" if is_by_sender else None
     if resource_type in DOCUMENT_TYPES and is_by_sender:
-        is_letter = _REFERRAL_NOTE in codes(resource.get("type")) or not orders.order_links(resource)
+        is_letter = orders.is_referral_letter(resource) or not orders.order_links(resource)
         return "letter" if is_letter or not is_by_recipient else "reply"
     if resource_type == "Task" and is_by_sender:
         return "cancellation" if resource.get("status") == "cancelled" or not is_by_recipient else "task"
@@ -197,6 +196,8 @@ def progress_of(versions: Iterable[Version], *, is_waiting: bool = False) -> Pro
         Step(name, version) for version in standing if (name := _STEPS[version.kind].get(version.status))
     ]
     current_steps = [step for step in other_steps if newest[step.version.resource] is step.version]
+    if any(step.name == "replied" for step in other_steps):
+        other_steps = [step for step in other_steps if step.name != "completed"]
     bookings = [step.version for step in current_steps if step.name == "booked"]
     state = _state(request_steps[-1].name, current_steps)
     return Progress(

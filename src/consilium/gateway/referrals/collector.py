@@ -132,8 +132,6 @@ class Collector:
         """Return the referrals that an event concerns, each with its new records."""
         event = entry.event
         is_completion = event.kind == records.COMPLETED.name
-        if is_completion and event.subjects[1] != self._institution.identity:
-            return []
         patient = event.subjects[0]
         known = await self._database.query(self._known, patient)
         if event.kind == corrections.CORRECTED.name:
@@ -141,6 +139,13 @@ class Collector:
             return [(referral, ()) for referral in known if outdated_id in referral.records]
         if not is_completion:
             return [(referral, ()) for referral in known]
+        if (author := event.subjects[1]) != self._institution.identity:
+            # The other party's notice can arrive before this node has the block of the record that it names.
+            return [
+                (referral, ())
+                for referral in known
+                if referral.peer == author and referral.has_unread_records
+            ]
         completion = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
         findings: list[_Finding] = []
         async for content, earlier_id in self._candidates(patient, completion, known, event.time_ms):

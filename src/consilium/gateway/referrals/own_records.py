@@ -66,7 +66,7 @@ def belongs(content: Content, referral: Referral) -> bool:
     requests = [version for version in referral.versions if version.kind == "request"]
     order_numbers = {number for request in requests for number in request.order_numbers}
     letters = (letter for request in requests for letter in request.letters)
-    return (kind == "letter" and is_named(content.addresses, letters)) or orders.belongs_to_order(
+    return (kind == "letter" and is_named(content.addresses, letters)) or orders.names_order(
         with_focus(content.resource), referral.references, order_numbers
     )
 

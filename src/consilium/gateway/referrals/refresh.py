@@ -119,7 +119,8 @@ class Refresher:
                 referral = await self._read(referral, authored, scope, strays)
             if referral.progress is None:
                 is_read = any(version.record == request[-1].record for version in referral.versions)
-                return _Look(referral, is_void=is_read or request[-1].record in strays)
+                # The version that names the recipient may not yet be linked to the request.
+                return _Look(referral, is_void=is_read and self._is_older(referral, UNANSWERED_REPEAT_MS))
         referral = referrals.with_records(referral, [version.record for version in referral.versions])
         if referral.role == "recipient" and not referral.patient_name and not referral.notified_ms:
             referral = replace(referral, patient_name=await self._patient_name(patient))
@@ -160,6 +161,8 @@ class Refresher:
                 is_match = line.author != own_id or is_known or is_own_match
             if kind is None or not is_match:
                 strays.add(line.record)
+                if line.author != own_id:
+                    referral = replace(referral, withheld=(*referral.withheld, line.record))
                 continue
             is_sensitive = not access.compartments_of([line]) <= set(scope.general)
             version = Version(line.record, history[0].record, number, line.anchored_ms, is_sensitive, kind)
@@ -236,7 +239,8 @@ class Refresher:
         elif referral.role == "sender" and progress.state in OPEN_STATES:
             lacks_basis = await access.lacks_write_basis(self._session, referral.peer, patient)
             needs = access.need_of(referral.peer, peer_scope, current, lacks_basis=lacks_basis)
-            needs += access.need_of(own_id, scope, {*scope.general, *access.compartments_of(request_lines)})
+            # The reply is likely to have the categories of the request and its letter.
+            needs += access.need_of(own_id, scope, {*scope.general, *current})
         if needs and await deaths.has_died(self._session, self._database, [patient]):
             needs = []
         # A recipient learns nothing of a referral that it may not read, or that ended before it could.
@@ -280,11 +284,8 @@ class Refresher:
             effects.apply(transaction, referral, earlier, self._session.identity, now_ms)
             repeat_ms = _repeat_ms(referral)
             referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
-            wait_ms = (
-                RETRY_MS
-                if progress is None and not self._is_older(referral, UNANSWERED_REPEAT_MS)
-                else repeat_ms
-            )
+            # A request that could not be read is tried again at growing intervals.
+            wait_ms = repeat_ms if progress else min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
             referrals.save(transaction, referral, now_ms + wait_ms)
             return set(referral.needs) - set(stored.needs)
 

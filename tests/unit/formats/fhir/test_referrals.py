@@ -2,6 +2,7 @@
 
 import pytest
 
+from consilium.formats.fhir.orders import belongs_to_order
 from consilium.formats.fhir.referrals import Version, kind_of, progress_of, recipients_of, with_content
 
 CLINIC, OTHER = b"c" * 16, b"o" * 16
@@ -65,6 +66,7 @@ def progress(*records, is_waiting=False):
         ([report("preliminary"), report("final")], "replied", "started replied"),
         ([task("accepted"), report("final"), report("entered-in-error")], "accepted", "accepted"),
         ([task("completed")], "completed", "completed"),
+        ([task("completed"), report("final")], "replied", "replied"),
         ([task("accepted"), request("revoked")], "cancelled", "accepted cancelled"),
         ([request("revoked"), task("accepted")], "cancelled", "cancelled accepted"),
         ([request("revoked"), request()], "sent", "cancelled sent"),
@@ -108,3 +110,12 @@ def test_a_performer_is_named_by_reference_or_by_identifier_and_only_in_an_order
     assert (
         recipients_of(order | {"intent": "proposal"}) == recipients_of(order | {"doNotPerform": True}) == []
     )
+
+
+@pytest.mark.parametrize(("letter_type", "is_answer"), [("57133-1", False), ("11488-4", True)])
+def test_the_letter_of_a_referral_does_not_answer_it(letter_type, is_answer):
+    letter = {
+        "type": {"coding": [{"system": "http://loinc.org", "code": letter_type}]},
+        "context": {"related": [{"reference": "ServiceRequest/1"}]},
+    }
+    assert belongs_to_order(letter, ["ServiceRequest/1"], []) == is_answer
