@@ -26,6 +26,7 @@ from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import open_cluster
 from tests.portal.at_work import endpoint_with
+from tests.portal.chart_header import check_header
 from tests.portal.demo import reopen, wait_for_login
 from tests.portal.every_page import ALL_VIEWS, TWO_VIEWS, PageSurvey, View, check_phone_menu
 from tests.portal.firefox import firefox, needs_firefox
@@ -190,6 +191,17 @@ async def clinical_paths(tab: Visitor) -> dict[str, str]:
     overdue_link = await tab.page.get_by_role("link", name="Overdue care").get_attribute("href") or ""
     paths = {name: chart_link.replace("#/chart", name) for name in ("chart", "note", "glass", "correct")}
     return paths | {"overdue": overdue_link.removeprefix("#/")}
+
+
+async def test_the_header_of_adas_chart_takes_a_quarter_of_the_screen(
+    visitor: Visitor, address: str, tmp_path: Path
+) -> None:
+    await open_roles_page(visitor, address)
+    tab = await log_in_as(visitor, "doctor", tmp_path)
+    await tab.take_picture("demo-today")
+    await tab.page.locator(".people").get_by_role("link", name="Ada Lindqvist").click()
+    await check_header(tab, "demo-chart-header", "penicillin")
+    await tab.page.close()
 
 
 async def test_one_click_logs_in_as_every_role(visitor: Visitor, address: str) -> None:
