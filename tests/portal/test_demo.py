@@ -79,6 +79,7 @@ MENUS = {
         "Appointments",
         "Messages",
         "Prescribe",
+        "Referrals",
         "Hand over",
         "My hours",
         "Record a death",
@@ -187,20 +188,21 @@ async def check_patient(tab: Visitor) -> None:
 async def clinical_paths(tab: Visitor) -> dict[str, str]:
     """Return the addresses of the doctor's hidden pages, for a patient who is not part of the guided path."""
     await tab.page.get_by_role("link", name="Outpatient clinic").click()
-    chart_link = await tab.page.get_by_role("link", name="James Whitfield").get_attribute("href") or ""
+    listed_patient = tab.page.locator(".people").get_by_role("link", name="James Whitfield")
+    chart_link = await listed_patient.get_attribute("href") or ""
     overdue_link = await tab.page.get_by_role("link", name="Overdue care").get_attribute("href") or ""
     paths = {name: chart_link.replace("#/chart", name) for name in ("chart", "note", "glass", "correct")}
     return paths | {"overdue": overdue_link.removeprefix("#/")}
 
 
-async def test_the_header_of_adas_chart_takes_a_quarter_of_the_screen(
+async def test_the_header_of_adas_chart_takes_a_quarter_of_the_screen_even_without_consent(
     visitor: Visitor, address: str, tmp_path: Path
 ) -> None:
     await open_roles_page(visitor, address)
     tab = await log_in_as(visitor, "doctor", tmp_path)
     await tab.take_picture("demo-today")
     await tab.page.locator(".people").get_by_role("link", name="Ada Lindqvist").click()
-    await check_header(tab, "demo-chart-header", "penicillin")
+    await check_header(tab, "demo-chart-without-consent", "Withheld")
     await tab.page.close()
 
 
@@ -301,6 +303,7 @@ async def test_the_guided_path_passes_in_chromium(
     async with guided_path(Chromium(visitor.page), "Amlodipine 5 mg", folder) as path:
         await path.follow(address, tmp_path)
         await path.open("read", "Dr. Lee")
+        await check_header(visitor, "demo-chart-with-consent", "penicillin")
         await adjust_care_plan(visitor)
         await path.open("log", "Ada Lindqvist")
         await check_care_plan(visitor)

@@ -1,7 +1,7 @@
 // The English texts for the patient's list of followers.
 
 export default {
-  "followers.intro": "For example, a family doctor can get a notice when a hospital admits their patient. A notice contains only records that the doctor may already read.",
+  "followers.intro": "A family doctor can get a notice, for example when a hospital admits their patient. A notice contains only records that the doctor may already read.",
   "followers.log": "See who was told.",
   "followers.none": "Nobody gets notices about you.",
   "followers.noneVisible": "There is nobody to show.",
