@@ -19,6 +19,7 @@ from consilium.gateway.referrals.routes import ReferralRoutes
 from consilium.gateway.shared.notice_delivery import deliver_notices
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.runtime.periodic import Pause
 
 POLL_INTERVAL_S: Final = 1.0
 """The node stores other members' notices, so the gateway has to look for them."""
@@ -54,13 +55,13 @@ class Referrals:
             group.create_task(upkeep(RESUME_INTERVAL_S, self._work, wait_first=False))
             group.create_task(upkeep(POLL_INTERVAL_S, self._deliver))
 
-    async def _work(self) -> None:
-        while True:
-            self._has_work.clear()
-            await self._collector.take_notices()
-            if not await self._refresher.run():
-                with suppress(TimeoutError):
-                    await asyncio.wait_for(self._has_work.wait(), POLL_INTERVAL_S)
+    async def _work(self) -> Pause:
+        self._has_work.clear()
+        await self._collector.take_notices()
+        if not await self._refresher.run():
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._has_work.wait(), POLL_INTERVAL_S)
+        return Pause(0)
 
     async def _deliver(self) -> None:
         await deliver_notices(self._services.session, self._services.database)

@@ -41,6 +41,7 @@ async def complete_gateway(database, tmp_path, tokens, applications=None):
         mock.patch.object(server.RevocationWatcher, "run", idle),
         mock.patch.object(server.Subscriptions, "run", idle),
         mock.patch.object(server.Inbox, "run", idle),
+        mock.patch.object(server.Referrals, "run", idle),
     ):
         async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
             smart, session = north.smart, north.care.north
