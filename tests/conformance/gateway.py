@@ -105,6 +105,8 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
             (server, "SYNC_WAIT_S", 0),
             (server.RevocationWatcher, "run", idle),
             (server.Subscriptions, "run", idle),
+            (server.Inbox, "run", idle),
+            (server.Referrals, "run", idle),
             (chart_records, "_read_own", read_own),
         ):
             stack.enter_context(mock.patch.object(owner, name, value))

@@ -106,6 +106,8 @@ async def smart_gateway(database, folder, **settings):
             mock.patch.object(server, "SYNC_WAIT_S", 0),
             mock.patch.object(server.RevocationWatcher, "run", watch),
             mock.patch.object(server.Subscriptions, "run", idle),
+            mock.patch.object(server.Inbox, "run", idle),
+            mock.patch.object(server.Referrals, "run", idle),
             mock.patch.object(chart_records, "_read_own", read_own),
         ):
             group.create_task(
