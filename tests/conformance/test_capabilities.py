@@ -128,3 +128,10 @@ def test_capability_lists_from_several_components_are_merged():
     (flag,) = found["rest"][0]["resource"]
     assert (found["instantiates"], flag["supportedProfile"]) == (["urn:c"], ["urn:a", "urn:b"])
     assert "searchInclude" not in flag
+
+
+def test_the_capability_statement_lists_every_subscription_topic():
+    (rest,) = statement([*server.SERVED, subscriptions.SERVED], "", "")["rest"]
+    (declared,) = (resource for resource in rest["resource"] if resource["type"] == "Subscription")
+    names = {extension.get("valueCanonical", "").rpartition(":")[2] for extension in declared["extension"]}
+    assert names == {"record", "result", "encounter", "appointment", "access", "consent", "task"}

@@ -304,6 +304,8 @@ async def serve(
             if application_routes.tasks
         },
         permissions=applications.permissions_of,
+        known_patients=hospital.known_patients,
+        systems=hospital.systems,
     )
     review = None
     if smart is not None:

@@ -63,6 +63,10 @@ class LedgerAccessPredictor:
         """Map each of the records that is no longer current to its current version, or to None."""
         return successors(await records_of(self._rpc, patient), record_ids)
 
+    async def revisions(self, patient: bytes, record_ids: Collection[bytes]) -> set[bytes]:
+        """Return those of the records that have an earlier version."""
+        return {line.later for line in await records_of(self._rpc, patient) if line.later} & set(record_ids)
+
     async def readable(self, requester: FhirRequester, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that the requester could read now, without logging a request."""
         session, reader = requester.session, requester.session.identity

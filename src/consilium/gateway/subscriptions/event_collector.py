@@ -7,7 +7,7 @@ gateway follows the events, and the first to see an event queues it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 import structlog
@@ -19,6 +19,7 @@ from consilium.client.rpc.results import EventAt
 from consilium.gateway.consent.drafts import Drafts, ProposalEntry
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.subscriptions.list_filters import ListFilters
 from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
@@ -45,7 +46,10 @@ class EventCollector:
         on_queued: Callable[[str], None],
         base: str = "",
         feeds: Mapping[str, TaskFeed] | None = None,
+        *,
+        list_filters: ListFilters,
     ) -> None:
+        self._list_filters = list_filters
         self._feeds = feeds or {}
         self._rpc = rpc
         self._store = store
@@ -115,15 +119,22 @@ class EventCollector:
         await periodically(RECONNECT_DELAY_S, listen, tolerance=Tolerance((Refused,), report))
 
     async def _queue_event(
-        self, ledger_event: EventAt, active_subscriptions: Iterable[Subscription], skipped_count: int
+        self, ledger_event: EventAt, active_subscriptions: Sequence[Subscription], skipped_count: int
     ) -> int:
         """Queue an event. Return the number of irrelevant events since the cursor was last saved."""
         topic_match = topics.concerns(ledger_event.event)
-        subscription_ids = (
-            []
-            if topic_match is None
-            else self._matching_ids(active_subscriptions, topic_match[0], topic_match[1], ledger_event.cursor)
-        )
+        subscription_ids: list[str] = []
+        if topic_match is not None:
+            topic_urls, patient, _ = topic_match
+            matching_ids = set(
+                self._matching_ids(active_subscriptions, topic_urls, patient, ledger_event.cursor)
+            )
+            candidates = [
+                subscription for subscription in active_subscriptions if subscription.id in matching_ids
+            ]
+            subscription_ids = await self._list_filters.covering(
+                candidates, patient, ledger_event.event.time_ms
+            )
         if not subscription_ids and skipped_count < CURSOR_SAVE_INTERVAL:
             return skipped_count + 1
         patient, ledger_id = (b"", b"") if topic_match is None else topic_match[1:]

@@ -19,7 +19,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.responses import JSON_TYPES, XML_TYPES
 from consilium.gateway.search.criteria import parse_criteria
 from consilium.gateway.search.query import Query, parse, patients_of, types_of
-from consilium.gateway.subscriptions.topics import ACCESS, CONSENT, RECORD, TOPICS, Topic
+from consilium.gateway.subscriptions.topics import ACCESS, CHART_TOPICS, CONSENT, RECORD, TOPICS, Topic
 from consilium.ingest.validation.periods import moment
 from consilium.ledger.errors import Refused
 
@@ -47,6 +47,8 @@ EVENTS_AT_ONCE_MAX: Final = 100
 
 CACHE_SIZE: Final = 5_000
 
+LIST_PARAMETER: Final = "patient:in"
+_LIST_REFERENCE: Final = re.compile(r"(Group|List)/([A-Za-z0-9.-]{1,64})")
 _HEADER: Final = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+): ?([\x20-\x7e]*)")
 _RESERVED_HEADERS: Final = frozenset(
     {"connection", "content-length", "content-type", "expect", "host", "te", "trailer", "transfer-encoding"}
@@ -106,6 +108,7 @@ def read(resource: Any) -> Asked:
     )
     settings = _with_topic(settings, channel) if settings.topic in TOPICS else _with_search(settings, channel)
     queries(settings)
+    lists_of(settings)
     return settings
 
 
@@ -176,10 +179,36 @@ def queries(settings: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
                 "criteria.extension",
                 f"expected a filter such as {min(topic.types or ['Observation'])}?patient=ID",
             )
-        parsed_queries.append(
-            parse(resource_type, parse_qsl(query_string, keep_blank_values=True), base=base, now_ms=now_ms)
-        )
+        parameters = parse_qsl(query_string, keep_blank_values=True)
+        parameters = [(name, value) for name, value in parameters if name != LIST_PARAMETER]
+        parsed_queries.append(parse(resource_type, parameters, base=base, now_ms=now_ms))
     return parsed_queries
+
+
+@lru_cache(maxsize=CACHE_SIZE)
+def lists_of(settings: Asked) -> frozenset[tuple[str, str]]:
+    """Return the type and id of each patient list in the filters. Raises the same errors as `read`.
+
+    All filters must name the same lists, because membership is checked once, when the event occurs.
+    """
+    values_per_filter = {
+        tuple(value for name, value in parse_qsl(filter_text.partition("?")[2]) if name == LIST_PARAMETER)
+        for filter_text in settings.filters
+    }
+    if not any(values_per_filter):
+        return frozenset()
+    if settings.topic not in CHART_TOPICS:
+        raise _bad_element("criteria.extension", f"this topic does not support {LIST_PARAMETER}")
+    values = values_per_filter.pop()
+    if values_per_filter or len(values) > 1:
+        raise _bad_element("criteria.extension", f"each filter needs the same {LIST_PARAMETER}, exactly once")
+    matches = [_LIST_REFERENCE.fullmatch(reference) for reference in values[0].split(",")]
+    if not all(matches) or len(matches) > FILTERS_MAX:
+        raise _bad_element(
+            "criteria.extension",
+            f"{LIST_PARAMETER}: expected at most {FILTERS_MAX} references such as Group/ID or List/ID",
+        )
+    return frozenset((match[1], match[2]) for match in matches if match)
 
 
 def missing_scopes(query: Query, requester: FhirRequester) -> list[str]:

@@ -36,11 +36,12 @@ from consilium.gateway.search.routes import read_form
 from consilium.gateway.subscriptions import notifications, requests
 from consilium.gateway.subscriptions.event_collector import EventCollector
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
+from consilium.gateway.subscriptions.list_filters import ListFilters
 from consilium.gateway.subscriptions.models import ACTIVE, OFF, REQUESTED, Subscription
 from consilium.gateway.subscriptions.sender import NotificationSender
 from consilium.gateway.subscriptions.store import Store
 from consilium.gateway.subscriptions.tasks import Tasks
-from consilium.gateway.subscriptions.topics import RECORD, RESULT, TASK, TOPICS
+from consilium.gateway.subscriptions.topics import CHART_TOPICS, TASK, TOPICS
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.gateway.subscriptions.websocket_channel import TOKEN_LIFETIME_S, WebSocketChannel
 from consilium.ledger.errors import Refused
@@ -94,7 +95,9 @@ class SubscriptionHandler:
         webhooks: WebhookClient,
         websockets: WebSocketChannel,
         tasks: Tasks,
+        list_filters: ListFilters,
     ) -> None:
+        self._list_filters = list_filters
         self._tasks = tasks
         self._token_resolver = token_resolver
         self._subscribers = subscribers
@@ -170,12 +173,13 @@ class SubscriptionHandler:
     async def _read(self, resource: Any, requester: FhirRequester, request: web.Request) -> requests.Asked:
         """Parse and validate a Subscription. Raises Refused `gateway.*` or `search.*`."""
         settings, base = requests.read(resource), base_of(request)
-        needs_reason = request.app[GATE].reasons is not None and settings.topic in (RECORD.url, RESULT.url)
+        needs_reason = request.app[GATE].reasons is not None and settings.topic in CHART_TOPICS
         if needs_reason and is_staff(requester) and not settings.reason.strip():
             raise Refused(
                 "gateway.bad_request", "Subscription.reason: state why you need these patients' records"
             )
         requests.patients(settings, requester.patient, base)
+        await self._list_filters.require_usable(requester, settings)
         if settings.topic == TASK.url:
             require_scope(requester, "r", "Task")
             await self._tasks.require_any(requester)

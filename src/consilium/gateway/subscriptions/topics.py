@@ -35,6 +35,10 @@ RECORD: Final = Topic(f"{PREFIX}record")
 """A new record in a chart that the subscriber may read."""
 RESULT: Final = Topic(f"{PREFIX}result", frozenset({"DiagnosticReport", "Observation"}))
 """A result for an order from the subscriber's institution."""
+ENCOUNTER: Final = Topic(f"{PREFIX}encounter", frozenset({"Encounter"}))
+"""An admission, a transfer, a discharge or an emergency visit."""
+APPOINTMENT: Final = Topic(f"{PREFIX}appointment", frozenset({"Appointment"}))
+"""An appointment is booked or moved, or its status changes."""
 ACCESS: Final = Topic(f"{PREFIX}access", frozenset({"AuditEvent"}), needs_patient=True)
 """A request for a patient's records."""
 CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), needs_patient=True)
@@ -42,7 +46,11 @@ CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), needs_patient
 TASK: Final = Topic(f"{PREFIX}task", frozenset({"Task"}))
 """An application has a new task for the institution's staff, such as a home device's alert."""
 
-TOPICS: Final[Mapping[str, Topic]] = {topic.url: topic for topic in (RECORD, RESULT, ACCESS, CONSENT, TASK)}
+TOPICS: Final[Mapping[str, Topic]] = {
+    topic.url: topic for topic in (RECORD, RESULT, ACCESS, CONSENT, TASK, ENCOUNTER, APPOINTMENT)
+}
+CHART_TOPICS: Final = frozenset({RECORD.url, RESULT.url, ENCOUNTER.url, APPOINTMENT.url})
+"""The topics whose notifications read a chart. Only their filters can name a patient list."""
 _RECORD_CHANGE_EVENTS: Final = (
     corrections.CORRECTED.name,
     erasure_types.CARRIED.name,
@@ -64,9 +72,9 @@ def concerns(event: Event) -> tuple[frozenset[str], bytes, bytes] | None:
     """Return an event's topics, patient, and bundle or transaction id, or None if it concerns no patient."""
     if event.kind == records.COMPLETED.name:
         completed_event = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
-        return frozenset({RECORD.url, RESULT.url}), event.subjects[0], completed_event.bundle
+        return CHART_TOPICS, event.subjects[0], completed_event.bundle
     if event.kind in _RECORD_CHANGE_EVENTS:
-        return frozenset({RECORD.url, RESULT.url}), event.subjects[0], RECHECK
+        return CHART_TOPICS, event.subjects[0], RECHECK
     if event.kind == accounting.DECIDED.name:
         patient = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX).patient
     else:

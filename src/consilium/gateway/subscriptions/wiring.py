@@ -14,6 +14,8 @@ from consilium.appkit.task_feed import TaskFeed
 from consilium.client.rpc import RpcClient
 from consilium.database import Database
 from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.bulk.wards.members import KnownPatients
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.consents import Consents
@@ -24,6 +26,7 @@ from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.subscriptions import notifications, topics
 from consilium.gateway.subscriptions.event_collector import EventCollector
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
+from consilium.gateway.subscriptions.list_filters import ListFilters
 from consilium.gateway.subscriptions.models import Message, Subscription
 from consilium.gateway.subscriptions.requests import HOOK
 from consilium.gateway.subscriptions.routes import SubscriptionHandler
@@ -38,6 +41,7 @@ from consilium.gateway.subscriptions.sources import (
 )
 from consilium.gateway.subscriptions.store import Store
 from consilium.gateway.subscriptions.tasks import Permissions, Tasks
+from consilium.gateway.subscriptions.visit_events import VisitEvents
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.gateway.subscriptions.websocket_channel import WebSocketChannel
 from consilium.runtime.net.outbound import DIRECT, Outbound
@@ -47,7 +51,8 @@ class Subscriptions:
     """The subscription service.
 
     `base` is the endpoint's URL. `networks` are the private networks
-    allowed for webhooks, and `is_tried` (development mode) also allows loopback.
+    allowed for webhooks, and `is_tried` (development mode) also allows loopback. `known_patients` and `systems`
+    resolve the members of a patient list who are named by record number.
     """
 
     def __init__(
@@ -69,13 +74,19 @@ class Subscriptions:
         gate: Gate | None = None,
         feeds: Mapping[str, TaskFeed] | None = None,
         permissions: Permissions | None = None,
+        known_patients: KnownPatients | None = None,
+        systems: Sequence[str] = (),
     ) -> None:
         """Open the store and build the components. This blocks, and raises Refused `database.*`."""
         access_predictor = LedgerAccessPredictor(rpc)
-        tasks = Tasks(database, feeds or {}, permissions, gate or Gate())
+        gate = gate or Gate()
+        tasks = Tasks(database, feeds or {}, permissions, gate)
+        list_filters = ListFilters(PatientListStore(database, known_patients, systems), gate)
         sources: dict[str, Source] = {
             topics.RECORD.url: Records(charts, access_predictor),
             topics.RESULT.url: Results(charts, access_predictor),
+            topics.ENCOUNTER.url: VisitEvents("Encounter", charts, access_predictor, database, gate),
+            topics.APPOINTMENT.url: VisitEvents("Appointment", charts, access_predictor, database, gate),
             topics.ACCESS.url: AccessLogSource(accountings, access_predictor),
             topics.CONSENT.url: Proposals(Consents(drafts)),
             topics.TASK.url: tasks,
@@ -101,7 +112,14 @@ class Subscriptions:
             self._store, evaluator, subscribers, _Channels(self._webhooks, websockets), clock_ms, audit
         )
         self._collector = EventCollector(
-            rpc, self._store, drafts, clock_ms, self._sender.notify_queued, base, feeds
+            rpc,
+            self._store,
+            drafts,
+            clock_ms,
+            self._sender.notify_queued,
+            base,
+            feeds,
+            list_filters=list_filters,
         )
         self.routes = SubscriptionHandler(
             token_resolver,
@@ -113,6 +131,7 @@ class Subscriptions:
             self._webhooks,
             websockets,
             tasks,
+            list_filters,
         ).routes()
 
     async def run(self) -> None:

@@ -41,3 +41,14 @@ def test_a_list_that_is_sent_again_keeps_the_others_and_a_patient_who_has_return
 
     journal.note_known(KnownPerson(b"Ada's second id.", key, (), None))
     assert lists.save("List", "ward", {"entry": entries}) == (False, {"entry": [entries[0], entries[2]]})
+
+
+def test_a_member_listed_by_record_number_counts_once_she_has_an_account(database):
+    journal, ward = IntakeJournal(database), ("List", "ward")
+    lists = PatientListStore(database, journal, [NUMBER["system"]])
+    lists.write(*ward, {"entry": [{"item": {"identifier": NUMBER}}]})
+    assert lists.lists_with([ward], {ADA}, 0) == set()
+    key, *_ = says_who({"identifier": [NUMBER]}, systems=[NUMBER["system"]]).keys
+    journal.note_known(KnownPerson(ADA, key, (), None))
+    assert lists.lists_with([ward], {ADA}, 0) == {ward}
+    assert lists.lists_with([ward], {BEN}, 0) == set()

@@ -57,6 +57,7 @@ class FakeLedger:
         self.bundles: dict[bytes, list[bytes]] = {}
         self.closed: set[bytes] = set()
         self.is_away = False
+        self.revised: set[bytes] = set()
         self.current: dict[bytes, bytes | None] = {}
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
@@ -66,6 +67,9 @@ class FakeLedger:
 
     async def successors(self, patient: bytes, known: Any) -> dict[bytes, bytes | None]:
         return {one: self.current[one] for one in known if one in self.current}
+
+    async def revisions(self, patient: bytes, record_ids: Any) -> set[bytes]:
+        return self.revised & set(record_ids)
 
     async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
         return {*wanted} - self.closed

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from consilium.database import Database, DatabaseTransaction
-from consilium.gateway.bulk.wards.members import MEMBER_FIELDS, KnownPatients, NoKnownPatients, subject_of
+from consilium.gateway.bulk.wards.members import (
+    MEMBER_FIELDS,
+    KnownPatients,
+    NoKnownPatients,
+    members as current_members,
+    subject_of,
+)
 from consilium.gateway.bulk.wards.schema import LISTS, MEMBERS, SCHEMA
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.shared import rows
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 
 LISTS_MAX: Final = 1_000
@@ -47,6 +54,46 @@ class PatientListStore:
                     field, member = transaction.unpack(member_row.value, tuple[str, bytes])
                     resource[field].append(decode(member))
         return {name: value for name, value in resource.items() if value or name not in MEMBER_FIELDS}
+
+    def exists(self, list_type: str, list_id: str) -> bool:
+        """Return whether a list is stored."""
+        with self.database.read() as transaction:
+            return (
+                rows.first(transaction, LISTS, LISTS.c.id == _key(self.database, list_type, list_id))
+                is not None
+            )
+
+    def lists_with(
+        self, lists: Iterable[tuple[str, str]], accounts: Collection[bytes], now_ms: int
+    ) -> set[tuple[str, str]]:
+        """Return those of the `(type, id)` lists that have one of a patient's accounts as a current member.
+
+        The queries do not name the list, so that they use the indexes of the patient and the record number, and their
+        cost does not depend on a list's length.
+        """
+        database, journal = self.database, IntakeJournal(self.database, is_prepared=True)
+        lists_by_key = {_key(database, *name): name for name in lists}
+        people = filter(None, map(journal.find_person, accounts))
+        numbers = [database.lookup("lists.record_number", key) for person in people for key in person.keys]
+        conditions = (
+            MEMBERS.c.patient.in_([database.patient_ref(account) for account in accounts]),
+            MEMBERS.c.record_number.in_(numbers),
+        )
+        with database.read() as transaction:
+            candidates = [
+                (lists_by_key[row.list], *transaction.unpack(row.value, tuple[str, bytes]))
+                for condition in conditions
+                for row in transaction.execute(MEMBERS.select().where(condition)).all()
+                if row.list in lists_by_key
+            ]
+        return {
+            name
+            for name, field, member in candidates
+            for account in current_members(
+                {field: [decode(member)]}, self._known_patients, self._systems, now_ms
+            )
+            if account in accounts
+        }
 
     def all(self) -> list[dict[str, Any]]:
         """Return every list without its members, ordered by resource type and id."""
