@@ -11,6 +11,7 @@ export default {
   "family.restricted.relative": "Sie dürfen die Unterlagen von {name} lesen, aber nicht verwalten. Diese Seite kann nur {name} oder eine Vertretung nutzen.",
   "family.restricted.executor": "Als Nachlasskontakt können Sie die Unterlagen lesen und herunterladen, die {name} ausgewählt hat. Sie können nichts freigeben, ändern oder löschen und sehen das Zugriffsprotokoll nicht.",
   "family.limit.stored": "Sie sehen nur, was Sie auf diesem Gerät für {name} hinzugefügt haben. Was die Person selbst oder andere hinzugefügt haben, erscheint hier nicht.",
+  "family.limit.visits": "Sie sehen die Termine, die Sie in den Unterlagen von {name} lesen dürfen, und die, die Sie gebucht haben.",
   "family.limit.medicines": "Diese Liste zeigt nur die Rezeptcodes, die Sie auf diesem Gerät für {name} hinzugefügt haben.",
   "family.limit.access": "Nur {name} sieht, wer in einer Einrichtung deren eigene Einträge gelesen hat und was Dienste wie die Abrechnung weitergegeben haben.",
   "family.limit.sharing.guardian": "Sie können die allgemeinen Unterlagen freigeben. Nur {name} kann sensible Unterlagen freigeben, ein Behandlungsverhältnis beenden oder den Regeln des Netzwerks widersprechen. Um eine andere Vertretung zu beenden, wenden Sie sich an das Krankenhaus.",

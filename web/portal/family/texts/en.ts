@@ -11,6 +11,7 @@ export default {
   "family.restricted.relative": "{name} lets you read their records, but not manage them. Only {name} or someone who represents them can use this page.",
   "family.restricted.executor": "As the executor, you can read and download the records that {name} chose. You cannot share, change or erase them, or see the access log.",
   "family.limit.stored": "You see only what you have added for {name} on this device. What they or anyone else added is not shown here.",
+  "family.limit.visits": "You see the appointments that you may read in the records of {name}, and those that you have booked.",
   "family.limit.medicines": "This list shows only the prescription codes that you have added for {name} on this device.",
   "family.limit.access": "Only {name} can see which of an institution's staff read its own records, and what services such as insurance claims have disclosed.",
   "family.limit.sharing.guardian": "You can share the general records. Only {name} can share sensitive records, end a treatment relationship or opt out of the network's rules. To remove another guardian, contact their hospital.",

@@ -38,8 +38,7 @@ const UNCLEAR = /^(institutions|receipt|rpc)\./;
  * @param {{keep: (slip: Slip, letter: Uint8Array) => unknown, drop: (slip: Slip) => unknown}} keeper
  * @returns {(wanted: Wanted) => Promise<Slip>}
  */
-export function booker(session, hour, { keep, drop }) {
-  const slip = newSlip();
+export function booker(session, hour, { keep, drop }, slip = newSlip()) {
   /** By their digests: the visit names that of the try that counted. @type {Map<string, Uint8Array>} */
   const letters = new Map();
   let mayStand = false;

@@ -7,7 +7,7 @@ import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
 import { isStrictNode } from "consilium-web/portal/parts/strict-mode.ts";
-import { booker } from "./acting.js";
+import { booker, say } from "./acting.js";
 import { calendarOf } from "./calendar.js";
 import { choiceOf, reasonCharsMax, register, withChoice } from "./choice.ts";
 import { forget, keep } from "./keeping.js";
@@ -16,6 +16,7 @@ import { LINE_CHARS_MAX } from "./letter.js";
 import { DAYS_SHOWN, clinics, formOf, free, hoursOf, isOpen, priceOf } from "./offers.js";
 import { ownCountry, regionFields, regionOf } from "./regions.js";
 import { DAY_MS, byDay, clock, dayAndTime, weekday, zone } from "./times.js";
+import { unusedSlip } from "./wallet-slips.ts";
 import { authoriseFiling } from "./write-basis.ts";
 
 /** So long a browser may take to save a file. */
@@ -24,7 +25,7 @@ const SAVING_MS = 60_000;
 class Booking extends Page {
   static properties = {
     clinic: { state: true }, country: { state: true }, hours: { state: true }, chosen: { state: true }, slip: { state: true },
-    isBusy: { state: true }, isCopied: { state: true }, problem: { state: true }, known: { state: true },
+    isBusy: { state: true }, isCopied: { state: true }, problem: { state: true }, known: { state: true }, isOldBooked: { state: true },
   };
 
   /** The details and the choice of the booking that is being submitted. @type {{letter: any, choice: import("./choice.ts").Choice}} */
@@ -38,6 +39,10 @@ class Booking extends Page {
     this.clinics = [];
     /** A slot that another application's page has chosen (scheduling.ts). @type {any} */
     this.preset = null;
+    /** The appointment that this booking replaces. @type {import("./move.ts").Move | null} */
+    this.moving = null;
+    /** Whether the replaced appointment could not be cancelled. */
+    this.isOldBooked = false;
     this.clinic = "";
     this.country = ownCountry();
     this.province = "";
@@ -65,7 +70,7 @@ class Booking extends Page {
     this.#needsAccount = await isStrictNode();
     if (this.home) this.#fillIn().catch(() => {}); // The patient can still type the details.
     if (this.preset) return this.#usePreset();
-    const ids = await clinics(this.session);
+    const ids = this.moving ? [this.moving.visit.clinic] : await clinics(this.session);
     this.clinics = await Promise.all(ids.map(async (id) => ({ id, name: calledText(await nameOf(this.session, id)) })));
     this.clinic ||= ids.find((id) => id === this.path[0]) ?? (ids.length === 1 ? ids[0] : "");
     if (this.clinic) await this.#find();
@@ -79,14 +84,14 @@ class Booking extends Page {
   }
 
   get #choice() {
-    return choiceOf(this.preset?.isInPerson, this.preset?.service);
+    return this.moving?.choice ?? choiceOf(this.preset?.isInPerson, this.preset?.service);
   }
 
-  #usePreset() {
+  async #usePreset() {
     const { hour, price, form, country, province, institutionName } = this.preset;
     [this.clinic, this.country, this.province] = [hour.offered.clinic, country || this.country, province];
     this.clinics = [{ id: this.clinic, name: institutionName }];
-    this.chosen = { hour, price, form, book: booker(this.session, hour, this.#keeper(hour)) };
+    this.chosen = { hour, price, form, book: await this.#booker(hour) };
     requestAnimationFrame(() => this.querySelector("h2")?.focus());
   }
 
@@ -106,7 +111,8 @@ class Booking extends Page {
     this.hours = null;
     if (!this.clinic || !this.#region) return;
     const now = Date.now();
-    const all = await hoursOf(this.session, this.clinic, Math.max(now, this.fromMs));
+    const offers = await hoursOf(this.session, this.clinic, Math.max(now, this.fromMs));
+    const all = offers.filter(({ offered }) => !this.moving || offered.practitioner === this.moving.practitioner);
     this.hours = await free(this.session, all, this.#region, now);
     this.isElsewhere = !this.hours.length && all.some((one) => isOpen(one, now));
   }
@@ -164,9 +170,25 @@ class Booking extends Page {
   /** @param {import("./offers.js").Hour} hour */
   async #choose(hour) {
     const [price, form] = await Promise.all([priceOf(this.session, hour.offered), formOf(this.session, hour.offered.clinic)]);
-    this.chosen = { hour, price, form, book: booker(this.session, hour, this.#keeper(hour)) };
+    this.chosen = { hour, price, form, book: await this.#booker(hour) };
     await this.updateComplete;
     /** @type {HTMLElement | null} */ (this.querySelector("h2"))?.focus();
+  }
+
+  async #booker(hour) {
+    const slip = this.home ? await unusedSlip(this.session, this.patient, hour.id, hour.place) : undefined;
+    return booker(this.session, hour, this.#keeper(hour), slip);
+  }
+
+  /** Runs only after the new slot is booked, so that a failure cannot leave the patient without an appointment. */
+  async #cancelOld() {
+    const { slip, visit } = this.moving;
+    try {
+      await say(this.session, slip.key, "visit.cancel", visit, { visit: slip.visit });
+    } catch {
+      const current = await this.session.state("visit", slip.visit).catch(() => visit);
+      this.isOldBooked = current?.state === "booked";
+    }
   }
 
   /** Without a wallet the address keeps the slip: whoever loads the page anew, or finds it in the history, is at the visit. */
@@ -193,14 +215,14 @@ class Booking extends Page {
       <form @submit=${(event) => this.#book(event)}>
         ${this.#presetRegion()}
         ${line("name", this.#isOwn ? "name" : "off")}
-        ${line("contact", "tel")}${this.preset?.isInPerson ? nothing : html`<p class="hint">${t("booking.contact.why")}</p>`}
+        ${line("contact", "tel")}${this.#choice.is_in_person ? nothing : html`<p class="hint">${t("booking.contact.why")}</p>`}
         <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${reasonCharsMax(this.#choice)} .defaultValue=${this.preset?.reason.slice(0, reasonCharsMax(this.#choice)) ?? ""}></textarea></label>
         ${price ? html`<label>${t("booking.voucher")}<input name="voucher" class="slip" required autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
           <p class="hint">${t("booking.voucher.why", { price: number(price.amount, { style: "currency", currency: price.code }) })}</p>
           <p>${freeUntilMs > Date.now() ? t("booking.notice", { until: dayAndTime(freeUntilMs, this.#choice.time_zone) }) : t("booking.notice.over")}</p>` : nothing}
-        ${this.home && !price ? html`<label class="check"><input type="checkbox" name="selfPaid"> ${t("booking.selfPaid")}</label>` : nothing}
-        <details><summary>${t(this.preset?.isInPerson ? "booking.form.inPerson" : "booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
-        ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${about(this.#isOwn, "booking.chart")}</label>
+        ${this.home && !price ? html`<label class="check"><input type="checkbox" name="selfPaid" ?checked=${this.#choice.is_self_paid}> ${t("booking.selfPaid")}</label>` : nothing}
+        <details><summary>${t(this.#choice.is_in_person ? "booking.form.inPerson" : "booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
+        ${this.home ? html`<label class="check"><input type="checkbox" name="chart" ?checked=${this.#choice.chart !== false}> ${about(this.#isOwn, "booking.chart")}</label>
           <p class="hint">${t("booking.chart.hint")}</p>` : nothing}
         <p class="soft">${t("booking.shows")}</p>
         <cs-refusal .error=${this.problem}></cs-refusal>
@@ -233,7 +255,9 @@ class Booking extends Page {
     const choice = { ...this.#choice, is_self_paid: given.has("selfPaid"), chart: !this.home || given.has("chart") };
     this.#request = { letter, choice };
     return this.#try(async () => {
-      this.slip = await book({ region: this.#region, form: form.document, letter: { ...letter, reason: withChoice(letter.reason, choice) }, voucher: said("voucher") });
+      const slip = await book({ region: this.#region, form: form.document, letter: { ...letter, reason: withChoice(letter.reason, choice) }, voucher: said("voucher") });
+      if (this.moving) await this.#cancelOld();
+      this.slip = slip;
       await this.updateComplete;
       /** @type {HTMLElement | null} */ (this.querySelector("h2"))?.focus();
     });
@@ -251,7 +275,7 @@ class Booking extends Page {
   /** @param {import("./keys.js").Slip} slip */
   #save(slip) {
     const { fromMs, untilMs } = this.chosen.hour;
-    const address = URL.createObjectURL(calendarOf({ id: slip.visit, fromMs, untilMs, clinic: this.#clinicName, link: linkOf(slip), isInPerson: this.preset?.isInPerson, place: this.#choice.place }));
+    const address = URL.createObjectURL(calendarOf({ id: slip.visit, fromMs, untilMs, clinic: this.#clinicName, link: linkOf(slip), isInPerson: this.#choice.is_in_person, place: this.#choice.place }));
     Object.assign(document.createElement("a"), { href: address, download: "visit.ics" }).click();
     setTimeout(() => URL.revokeObjectURL(address), SAVING_MS);
   }
@@ -260,8 +284,10 @@ class Booking extends Page {
   #done(slip) {
     const link = linkOf(slip);
     return html`<p class="told" role="status">${t("booking.done", { when: dayAndTime(this.chosen.hour.fromMs, this.#choice.time_zone), clinic: this.#clinicName })}</p>
-      ${this.preset?.isInPerson ? html`<p>${t("visits.inPerson", { clinic: this.#choice.place || this.#clinicName })}</p>` : nothing}
-      <section class="handing"><div><h2 class="first" tabindex="-1">${t("booking.link")}</h2><p>${t(this.preset?.isInPerson ? "booking.link.inPerson" : this.home ? "booking.link.kept" : "booking.link.only")}</p>
+      ${!this.moving ? nothing : this.isOldBooked
+        ? html`<p role="alert"><a href="#/visits/${addressOf(this.moving.slip)}">${t("visits.move.oldBooked")}</a></p>` : html`<p>${t("visits.move.done")}</p>`}
+      ${this.#choice.is_in_person ? html`<p>${t("visits.inPerson", { clinic: this.#choice.place || this.#clinicName })}</p>` : nothing}
+      <section class="handing"><div><h2 class="first" tabindex="-1">${t("booking.link")}</h2><p>${t(this.#choice.is_in_person ? "booking.link.inPerson" : this.home ? "booking.link.kept" : "booking.link.only")}</p>
         <p class="code">${link}</p>
         <div class="buttons"><button class="second" @click=${() => this.#copy(link)}>${t("booking.copy")}</button>
           <button class="second" @click=${() => this.#save(slip)}>${t("booking.calendar")}</button>

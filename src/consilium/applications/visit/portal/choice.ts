@@ -31,6 +31,8 @@ export interface OwnAppointment {
   start_ms: number;
   choice: Choice;
   code: string;
+  /** The value of the Appointment's identifier in the chart. A clinic with older software omits it. */
+  identifier?: string;
 }
 
 /** Returns the choice of a listed service, or of a plain video visit. */

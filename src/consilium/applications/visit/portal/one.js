@@ -27,7 +27,7 @@ const WORD_MS = 10 * MINUTE_MS;
 
 class OneVisit extends Part {
   static properties = {
-    session: { attribute: false }, slip: { attribute: false }, choice: { attribute: false }, status: { attribute: false }, visit: { state: true }, nowMs: { state: true }, isThere: { state: true },
+    session: { attribute: false }, slip: { attribute: false }, choice: { attribute: false }, status: { attribute: false }, moveHref: { attribute: false }, visit: { state: true }, nowMs: { state: true }, isThere: { state: true },
     isAsked: { state: true }, answer: { state: true }, problem: { state: true }, refusal: { state: true },
   };
 
@@ -46,6 +46,8 @@ class OneVisit extends Part {
     this.choice = undefined;
     /** The appointment's status at the clinic, which also knows of a check-in at the desk. @type {string | undefined} */
     this.status = undefined;
+    /** The address of the page that moves the appointment. It is empty without a wallet. */
+    this.moveHref = "";
     /** As the ledger has it; null where it knows none, undefined until it was asked. @type {any} */
     this.visit = undefined;
     /** By the network's clock: that of a phone may be wrong. */
@@ -124,7 +126,12 @@ class OneVisit extends Part {
     const canSign = this.price && !visit.patient_ms && !isOver && this.nowMs >= visit.opens_ms;
     return html`<p role="status">${t(status ?? (isOver ? "visits.past" : "visits.desk"))}</p>
       ${canSign ? html`<div class="buttons first"><button @click=${() => this.#arrive()}>${t("visits.arrive")}</button></div>` : nothing}
-      ${!status && this.nowMs < visit.from_ms ? html`<p><button class="quiet flush" @click=${() => this.#cancel(visit)}>${t("visits.cancel")}</button></p>` : nothing}`;
+      ${!status && this.nowMs < visit.from_ms ? this.#changeButtons(visit) : nothing}`;
+  }
+
+  #changeButtons(visit) {
+    return html`${this.moveHref ? html`<p><a href=${this.moveHref}>${t("visits.move")}</a></p>` : nothing}
+      <p><button class="quiet flush" @click=${() => this.#cancel(visit)}>${t("visits.cancel")}</button></p>`;
   }
 
   async #arrive() {
@@ -158,7 +165,7 @@ class OneVisit extends Part {
         : html`<p>${t("visits.opens", { when: dayAndTime(visit.opens_ms) })}</p>`}
       <cs-refusal .error=${this.problem}></cs-refusal>
       <details><summary>${t("visits.elsewhere")}</summary><p>${t("visits.elsewhere.how")}</p>${qr(linkOf(this.slip), t("booking.qr"))}</details>
-      ${isBefore ? html`<p><button class="quiet flush" @click=${() => this.#cancel(visit)}>${t("visits.cancel")}</button></p>` : nothing}`;
+      ${isBefore ? this.#changeButtons(visit) : nothing}`;
   }
 
   #ended(visit) {

@@ -3,7 +3,7 @@
 import { html } from "lit";
 import { Refused } from "consilium-web/client/refused.js";
 import type { Card, PatientContext, TaskContext, TaskList } from "consilium-web/portal/parts/hooks.ts";
-import { t } from "consilium-web/portal/parts/language.js";
+import { locale, t } from "consilium-web/portal/parts/language.js";
 import { name } from "consilium-web/portal/parts/sentence.js";
 import { type Choice, type OwnAppointment, ownAppointments } from "./choice.ts";
 import { addFromClinic, kept } from "./keeping.js";
@@ -11,6 +11,7 @@ import { addressOf, readSlip, type Slip } from "./keys.js";
 import { recordedAppointments, type RecordedAppointment } from "./known.ts";
 import { clinics } from "./offers.js";
 import { DAY_MS, dayAndTime, MINUTE_MS } from "./times.js";
+import { recoverSlip } from "./wallet-slips.ts";
 
 /** A patient who is late still needs the way into the waiting room. */
 const LATE_MS = 60 * MINUTE_MS;
@@ -23,12 +24,27 @@ export interface OwnVisit {
   choice?: Choice;
   status: string;
   description?: string;
+  identifier?: string;
+  day?: string;
+  timeZone?: string;
 }
+
+export const CLOSED_STATUSES = ["cancelled", "no-show", "finished"];
+const APPOINTMENT_SYSTEM = "urn:consilium:visit:appointment";
+
+/** Returns whether a record is the visit's own. A clinic with older software reports no identifier, and the time then decides. */
+const hasIdentifier = (record: RecordedAppointment, { clinic, fromMs, identifier }: OwnVisit): boolean =>
+  identifier ? record.identifiers.includes(`${APPOINTMENT_SYSTEM}|${identifier}`)
+    : record.clinic === clinic && record.fromMs === fromMs && record.identifiers.some((key) => key.startsWith(APPOINTMENT_SYSTEM));
+
+/** The clinic's own scheduling system may also send a copy of the visit, under another identifier. */
+const isSameAppointment = (record: RecordedAppointment, visit: OwnVisit): boolean => hasIdentifier(record, visit) ||
+  (record.clinic === visit.clinic && record.fromMs === visit.fromMs && (record.status === "cancelled") === (visit.status === "cancelled"));
 
 export class OwnVisits {
   isIncomplete = false;
   readonly #context: PatientContext;
-  readonly #reported = new Map<string, OwnAppointment>();
+  readonly #reported = new Map<string, OwnAppointment & { clinic: string }>();
   /** The ids of the upcoming visits that are cancelled on the ledger. */
   readonly #cancelled = new Set<string>();
   #recorded: RecordedAppointment[] = [];
@@ -42,20 +58,31 @@ export class OwnVisits {
     return this.#context.home.thingsOf(this.#context.patient);
   }
 
+  get #isOwn(): boolean {
+    return this.#context.patient === this.#context.session.identity;
+  }
+
   /** The appointments that are known so far, in time order. */
   get all(): OwnVisit[] {
     const stored = kept(this.#storage).map(({ code, clinic, fromMs, choice }): OwnVisit => {
       const slip = readSlip(code);
       const reported = this.#reported.get(slip.visit);
       // The clinic's own description replaces the one that this device stored.
-      return { clinic, fromMs, slip, choice: reported?.choice.service || !choice ? reported?.choice : choice,
-        status: reported?.status ?? (this.#cancelled.has(slip.visit) ? "cancelled" : "") };
+      return { clinic, fromMs, slip, choice: reported?.choice.service || !choice ? reported?.choice : choice, identifier: reported?.identifier,
+        status: this.#cancelled.has(slip.visit) && (!reported || reported.status === "booked") ? "cancelled" : (reported?.status ?? "") };
     });
-    const reported = [...this.#reported.values()];
-    const recorded = this.#recorded.filter(({ fromMs, status }) => status === "booked" && fromMs > Date.now() &&
-      !stored.some((visit) => visit.fromMs === fromMs) &&
-      !reported.some((appointment) => appointment.start_ms === fromMs && appointment.status !== "booked"));
-    return [...stored, ...recorded].toSorted((a, b) => a.fromMs - b.fromMs);
+    const reported = [...this.#reported.values()].filter(({ visit }) => !stored.some(({ slip }) => slip?.visit === visit))
+      .map(({ clinic, start_ms: fromMs, code, choice, status, identifier }): OwnVisit => ({ clinic, fromMs, slip: code ? readSlip(code) : undefined, choice, status, identifier }));
+    // A representative sees what staff have booked only if the chart shows it to them.
+    const isVisible = (visit: OwnVisit) => this.#isOwn || !this.#reportedByStaff(visit) || this.#recorded.some((record) => hasIdentifier(record, visit));
+    const booked = [...stored, ...reported].filter(isVisible);
+    const recorded = this.#recorded.filter((record) => !booked.some((visit) => isSameAppointment(record, visit)))
+      .map((record) => ({ ...record, timeZone: record.timeZone ?? booked.find(({ clinic, choice }) => clinic === record.clinic && choice?.time_zone)?.choice?.time_zone }));
+    return [...booked, ...recorded].toSorted((a, b) => a.fromMs - b.fromMs || 0);
+  }
+
+  #reportedByStaff({ slip }: OwnVisit): boolean {
+    return Boolean(slip && this.#reported.get(slip.visit)?.code);
   }
 
   /** Asks only the clinics that already know the patient, because a call reveals who is asking. */
@@ -70,7 +97,8 @@ export class OwnVisits {
 
   /** Waits for the chart, and then also asks the clinics that have filed an appointment in it. Call it after `load`. */
   async loadFromChart(): Promise<void> {
-    const recorded = await recordedAppointments(this.#context);
+    const { appointments: recorded, isIncomplete } = await recordedAppointments(this.#context);
+    this.isIncomplete ||= isIncomplete;
     await Promise.all(this.#unaskedClinics.filter((clinic) => recorded.some((appointment) => appointment.clinic === clinic)).map((clinic) => this.#ask(clinic)));
     this.#recorded = recorded;
   }
@@ -86,10 +114,13 @@ export class OwnVisits {
 
   async #ask(clinic: string): Promise<void> {
     try {
-      for (const appointment of await ownAppointments(this.#context.session, clinic, this.#context.patient)) {
-        this.#reported.set(appointment.visit, appointment);
-        const isNew = appointment.code && appointment.start_ms > Date.now() - DAY_MS && !kept(this.#storage).some(({ code }) => code === appointment.code);
-        if (isNew) await addFromClinic(this.#storage, clinic, appointment);
+      const { session, patient } = this.#context;
+      for (const appointment of await ownAppointments(session, clinic, patient)) {
+        this.#reported.set(appointment.visit, { ...appointment, clinic });
+        if (appointment.start_ms <= Date.now() - DAY_MS || kept(this.#storage).some(({ code }) => readSlip(code).visit === appointment.visit)) continue;
+        // A representative's device does not store a staff booking, because their access to it may end.
+        const code = appointment.code ? this.#isOwn && appointment.code : (await recoverSlip(session, patient, appointment.visit))?.code;
+        if (code) await addFromClinic(this.#storage, clinic, { ...appointment, code });
       }
     } catch (error) {
       this.isIncomplete ||= !(error instanceof Refused && error.code === "rpc.unknown_method");
@@ -97,19 +128,22 @@ export class OwnVisits {
   }
 }
 
-export function visitCard({ session }: PatientContext, { clinic, fromMs, slip, choice, status, description }: OwnVisit): Card {
+export function visitCard({ session }: PatientContext, { clinic, fromMs, slip, choice, status, description, day, timeZone }: OwnVisit): Card {
   const facts = () => [choice && t(choice.is_in_person ? "appointments.inPerson" : "appointments.byVideo"), choice?.service, choice?.clinician, description,
-    ["cancelled", "no-show"].includes(status) && t(`appointments.status.${status}`)].filter(Boolean).join(", ");
+    ["cancelled", "no-show", "pending", "unconfirmed"].includes(status) && t(`appointments.status.${status}`)].filter(Boolean).join(", ");
+  const title = () => (!Number.isFinite(fromMs) ? t("visits.noTime")
+    : day ? new Date(fromMs).toLocaleDateString(locale(), { dateStyle: "full", timeZone: "UTC" }) : dayAndTime(fromMs, choice?.time_zone ?? timeZone));
+  const needsContact = !slip && !CLOSED_STATUSES.includes(status) && fromMs > Date.now();
   return { page: "visits", href: slip ? `#/visits/${addressOf(slip)}` : "#/records/encounters",
-    title: () => dayAndTime(fromMs, choice?.time_zone), detail: () => html`${name(session, clinic)}${facts() && ` · ${facts()}`}${
-      !slip && status === "booked" && fromMs > Date.now() ? html`<br>${t("visits.cancel.byClinic")}` : ""}` };
+    title, detail: () => html`${name(session, clinic)}${facts() && ` · ${facts()}`}${
+      needsContact ? html`<br>${t("visits.cancel.byClinic")} ${name(session, clinic)}` : ""}` };
 }
 
 /** The hook `overview`: the next appointment. */
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const visits = new OwnVisits(context);
   const taskList = (): TaskList => {
-    const next = visits.all.find(({ fromMs, status }) => fromMs > Date.now() - LATE_MS && ["", "booked", "arrived"].includes(status));
+    const next = visits.all.find(({ fromMs, status }) => Number.isFinite(fromMs) && fromMs > Date.now() - LATE_MS && ["", "booked", "arrived"].includes(status));
     const card = next && visitCard(context, next);
     return { tasks: card ? [{ ...card, title: () => t("visits.next", { when: String(card.title()) }) }] : [], isIncomplete: visits.isIncomplete };
   };

@@ -1,4 +1,4 @@
-// *Appointments*: `#/visits` lists a patient's appointments, and `#/visits/ab12cd34` opens one.
+// *Appointments*: `#/visits` lists a patient's appointments, `#/visits/ab12cd34` opens one, and `#/visits/ab12cd34/move` moves it.
 
 import { html, nothing } from "lit";
 import { running } from "consilium-web/portal/areas.js";
@@ -7,11 +7,12 @@ import { Page } from "consilium-web/portal/parts/page.js";
 import { cardList } from "consilium-web/portal/patient/cards.ts";
 import { forget, sendLetters } from "./keeping.js";
 import { addressOf } from "./keys.js";
+import "./move.ts";
 import "./one.js";
-import { type OwnVisit, OwnVisits, visitCard } from "./own-visits.ts";
+import { CLOSED_STATUSES, type OwnVisit, OwnVisits, visitCard } from "./own-visits.ts";
 import { DAY_MS } from "./times.js";
 
-const isPast = ({ fromMs }: OwnVisit): boolean => fromMs < Date.now() - DAY_MS;
+const isPast = ({ fromMs, status }: OwnVisit): boolean => (Number.isFinite(fromMs) ? fromMs < Date.now() - DAY_MS : CLOSED_STATUSES.includes(status));
 
 class VisitsPage extends Page {
   #visits = new OwnVisits(this);
@@ -48,8 +49,13 @@ class VisitsPage extends Page {
       await forget(this.storage, visit.slip!.code);
       location.hash = "#/visits";
     };
-    return html`<cs-visit .session=${this.session} .slip=${visit.slip} .choice=${visit.choice} .status=${visit.status || undefined}></cs-visit>
-      <p class="after"><a href="#/visits">${t("visits.back")}</a>
+    const back = html`<a href="#/visits">${t("visits.back")}</a>`;
+    if (this.path[1] === "move") {
+      return html`<cs-move-visit .session=${this.session} .home=${this.home} .patient=${this.patient} .slip=${visit.slip} .choice=${visit.choice}></cs-move-visit>
+        <p class="after">${back}</p>`;
+    }
+    return html`<cs-visit .moveHref=${`#/visits/${addressOf(visit.slip!)}/move`} .session=${this.session} .slip=${visit.slip} .choice=${visit.choice} .status=${visit.status || undefined}></cs-visit>
+      <p class="after">${back}
         ${isPast(visit) ? html`<button class="link" @click=${remove}>${t("visits.forget")}</button>` : nothing}</p>`;
   }
 }

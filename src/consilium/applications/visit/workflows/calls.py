@@ -18,13 +18,17 @@ PENDING_PER_PATIENT_MAX: Final = 16
 
 
 class OwnAppointment(msgspec.Struct, frozen=True):
-    """An appointment as its patient sees it. `code` is the booking code if staff made or moved the booking."""
+    """An appointment as its patient sees it. `code` is the booking code if staff made or moved the booking.
+
+    `identifier` is the value of the FHIR Appointment's identifier, by which the portal finds it in the chart.
+    """
 
     visit: str
     status: Status
     start_ms: int
     choice: Choice
     code: str
+    identifier: str
 
 
 def register(transaction: DatabaseTransaction, request: PatientRequest) -> None:
@@ -63,12 +67,16 @@ def own_appointments(transaction: DatabaseTransaction, request: PatientRequest) 
             appointment.start_ms,
             Choice(
                 is_in_person=appointment.choice.is_in_person,
+                service_id=appointment.service.id,
+                is_self_paid=appointment.choice.is_self_paid,
+                chart=appointment.choice.chart,
                 service=appointment.service.name,
                 clinician=appointment.clinician_name,
                 place=appointment.service.place,
                 time_zone=appointment.choice.time_zone,
             ),
             appointment.token,
+            appointment.id.hex(),
         )
         for appointment in store.of_patient(transaction, request.patient)
         if appointment.status not in ("pending", "entered-in-error") and _may_see(request, appointment)
