@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
 from playwright.async_api import expect
 
+from consilium import sdk
 from consilium.applications.visit import client, hooks
+from consilium.contracts.api import DAY_MS
 from tests.cluster.application_gateway import gateway_of
 from tests.cluster.guests import two_hospitals as two_hospitals
 from tests.portal.charts import PATIENT, import_chart
@@ -18,7 +21,6 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 from tests.portal.demo import reopen
-from tests.portal.test_family import DAY_MS, appoint
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240), pytest.mark.extended]
@@ -58,7 +60,9 @@ async def test_two_devices_and_a_guardian(
         await hooks.demo_slots(clinic, cluster.session(1), lee.wallet, "DE")
         await import_chart(cluster, REVIEW, COUNSELLING)
         mother = await cluster.new_patient("Grace")
-        await appoint(ada, mother)
+        until_ms = int(datetime(datetime.now(UTC).year + 2, 1, 1, tzinfo=UTC).timestamp()) * 1000
+        guardianship = await sdk.representation.appointment(ada, mother.identity, "guardian", until_ms)
+        await sdk.representation.appoint(ada, guardianship)
         (offer,) = await client.hours(clinic, clinic.identity, clinic.clock_ms, clinic.clock_ms + DAY_MS)
 
         async def booked_places() -> list[int]:
