@@ -16,7 +16,7 @@ from consilium.applications.rewards.model.goals import Choice, Offer
 from consilium.applications.vaccination import client as vaccination
 from consilium.client import is_erased
 from consilium.client.operations.charts import openings, own_records, patient_data
-from consilium.client.operations.consent import filing as filing_choices
+from consilium.client.operations.consent import filing as filing_choices, followers
 from consilium.client.patient_calls import PatientChannel
 from consilium.client.patient_requests import send
 from consilium.client.rpc import patient_requests as calls
@@ -29,7 +29,7 @@ from consilium.contracts.writing import standing
 from consilium.database import open_database, staff_reads
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
-from tests.cluster.access_table import business
+from tests.cluster.access_table import business, notices
 from tests.cluster.access_table.hospital import ASTHMA, HIV_INFECTION, QUESTION, condition
 from tests.cluster.access_table.page import STAFF
 from tests.cluster.application_gateway import LOCAL_POLL
@@ -359,6 +359,78 @@ async def read_notifications(hospital, http):
     )
     await http.delete(path)
     return " ".join(patient_id for patient_id, result_id in result_ids.items() if result_id in events.text)
+
+
+async def critical_item(hospital, patient, category="general"):
+    items = await once(hospital, "critical results", partial(notices.report_critical_results, hospital))
+    return items[patient.id, category]
+
+
+def list_notice(category):
+    async def read(hospital, actor, patient):
+        item, path = await critical_item(hospital, patient, category), "/staff/inbox?limit=100"
+        reply = await once(hospital, (path, actor.http.token), partial(actor.http.get, path))
+        return item["id"] in accepted(reply).text
+
+    return read
+
+
+ATTEMPTS["List a critical result in the inbox"] = list_notice("general")
+ATTEMPTS["List a critical HIV result in the inbox"] = list_notice("hiv")
+
+
+@attempt("Open a critical result in the inbox")
+async def open_notice(hospital, actor, patient):
+    return accepted(await actor.http.get(f"/staff/inbox/{(await critical_item(hospital, patient))['id']}"))
+
+
+@attempt("Acknowledge a critical result")
+async def acknowledge_notice(hospital, actor, patient):
+    item = await critical_item(hospital, patient)
+    reply = await actor.http.post(f"/staff/inbox/{item['id']}/acknowledgement", {"version": item["version"]})
+    return accepted(reply).json["acknowledged_ms"]
+
+
+@attempt("Register as the family doctor")
+async def register_as_family_doctor(hospital, actor, patient):
+    return "family-doctor" in accepted(await actor.http.put(f"/staff/following/{patient.id}", {})).text
+
+
+@attempt("List the patient's followers at the gateway")
+async def list_followers(hospital, actor, patient):
+    return accepted(await actor.http.get(f"/staff/following/{patient.id}")).json["followers"]
+
+
+@attempt("See her followers in the portal")
+async def show_followers(hospital, actor, patient):
+    return (await followers.show(actor.session, hospital.institution.identity, patient.identity)).followers
+
+
+@attempt("Stop and resume the hospital's notices")
+async def stop_notices(hospital, actor, patient):
+    """The actors take turns, because the hospital refuses one of two concurrent changes."""
+    change = partial(followers.change, actor.session, hospital.institution.identity, patient.identity)
+    async with hospital.results.setdefault(("stop", patient.id), asyncio.Lock()):
+        return (await change(is_stopped=True)).stopped_ms and not (await change(is_stopped=False)).stopped_ms
+
+
+@attempt("End the family doctor's registration")
+async def end_registration(hospital, actor, patient):
+    return "family-doctor" not in accepted(await actor.http.delete(f"/staff/following/{patient.id}")).text
+
+
+@attempt("Name a team")
+async def name_team(hospital, actor, patient):
+    team = {"name": "Kidney clinic", "members": [hospital.wallets["colleague"].identity.hex()]}
+    return team["name"] in accepted(await actor.http.put("/staff/teams/kidney", team)).text
+
+
+@attempt("Enter a colleague's absence")
+async def enter_absence(hospital, actor, patient):
+    path = f"/staff/absences/{hospital.wallets['auditor'].identity.hex()}"
+    return accepted(await actor.http.put(path, {"until_ms": actor.session.clock_ms + DAY_MS})).json[
+        "absences"
+    ]
 
 
 def list_referrals(label):
