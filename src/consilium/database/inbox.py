@@ -122,8 +122,7 @@ class Item(msgspec.Struct, frozen=True):
         due_ms: When a waiting item opens.
         changed_ms: When the item last opened, changed or was passed on.
         version: Grows with each change that a reader must see before acknowledging the item.
-        orderer: The institution whose read of the result makes a waiting item unnecessary.
-        anchored_ms: When the item's first record reached the ledger.
+        orderer: The institution whose receipt for the result makes a waiting item unnecessary.
         link: The portal's address of the page on which to act, if that is not the chart.
         patient_name: The name to show if the institution has no Patient resource of its own.
         audience: Identifies the follower for whom the gateway made the item from new records.
@@ -145,7 +144,6 @@ class Item(msgspec.Struct, frozen=True):
     version: int = 1
     acknowledgement: Acknowledgement | None = None
     orderer: bytes = b""
-    anchored_ms: int = 0
     link: str = ""
     patient_name: str = ""
     audience: str = ""

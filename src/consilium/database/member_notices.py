@@ -111,9 +111,11 @@ def received(transaction: DatabaseTransaction, kinds: tuple[str, ...], limit: in
     return [transaction.unpack(value, Notice) for value in transaction.execute(query).scalars().all()]
 
 
-def finish(transaction: DatabaseTransaction, notice: Notice) -> None:
-    """Delete a received notice. Call it in the write transaction that has read the notice and acts on it."""
-    transaction.execute(RECEIVED.delete().where(RECEIVED.c.key == _key(transaction, notice)))
+def finish(transaction: DatabaseTransaction, notice: Notice) -> bool:
+    """Delete a received notice, and return whether it existed. Call it in the transaction that acts on the notice."""
+    return (
+        transaction.execute(RECEIVED.delete().where(RECEIVED.c.key == _key(transaction, notice))).rowcount > 0
+    )
 
 
 def _merged(transaction: DatabaseTransaction, table: sa.Table, notice: Notice) -> Notice:

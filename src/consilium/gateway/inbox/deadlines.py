@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, Final
 
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from consilium.client.events import events_of
-from consilium.client.session import Session
-from consilium.contracts.access import access, accounting
-from consilium.database import Database, DatabaseTransaction, inbox
+from consilium.database import Database, DatabaseTransaction, inbox, member_notices
 from consilium.database.inbox import ALL_CLINICIANS, ITEMS, Item
+from consilium.gateway.inbox.delivery import receipt_for
 from consilium.gateway.inbox.roster import Roster
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX
 
 BATCH_ITEMS: Final = 200
 
@@ -26,29 +21,21 @@ class Deadlines:
 
     Args:
         escalation_ms: How long a critical item may stay unacknowledged before more people get it.
-        was_read: Returns whether the institution that ordered a waiting item's result has read it.
     """
 
     def __init__(
-        self,
-        database: Database,
-        roster: Roster,
-        clock_ms: Callable[[], int],
-        escalation_ms: int,
-        was_read: Callable[[Item], Awaitable[bool]],
+        self, database: Database, roster: Roster, clock_ms: Callable[[], int], escalation_ms: int
     ) -> None:
         self._database = database
         self._roster = roster
         self._clock_ms = clock_ms
         self._escalation_ms = escalation_ms
-        self._was_read = was_read
 
     async def run(self) -> None:
         """Handle every item whose time has come."""
         while items := await self._database.query(self._due):
             for item in items:
-                is_needless = item.state == "waiting" and bool(item.orderer) and await self._was_read(item)
-                await self._database.run(self._advance, item, is_needless)
+                await self._database.run(self._advance, item)
 
     def _due(self) -> list[Item]:
         now_ms = self._clock_ms()
@@ -57,12 +44,12 @@ class Deadlines:
         with self._database.read() as transaction:
             return inbox.select(transaction, ITEMS.c.due_ms <= now_ms, is_due, limit=BATCH_ITEMS)
 
-    def _advance(self, item: Item, is_needless: bool) -> None:
+    def _advance(self, item: Item) -> None:
         now_ms = self._clock_ms()
         with self._database.write() as transaction:
             if inbox.find(transaction, item.patient, item.name) != item:
                 return
-            if item.state == "done" or is_needless:
+            if item.state == "done" or (item.state == "waiting" and _take_receipts(transaction, item)):
                 item = replace(item, parts=())
             elif item.state == "waiting":
                 item = replace(item, state="open", due_ms=None, changed_ms=now_ms)
@@ -116,6 +103,12 @@ class Deadlines:
             await self._database.run(change_some)
 
 
+def _take_receipts(transaction: DatabaseTransaction, item: Item) -> bool:
+    """Return whether the orderer has confirmed that its inbox has all of an item's results, and delete the receipts."""
+    receipts = [receipt_for(item.orderer, item.patient, part) for part in item.parts]
+    return bool(item.orderer) and all(member_notices.finish(transaction, receipt) for receipt in receipts)
+
+
 def _distinct(transaction: DatabaseTransaction, column: sa.Column[Any]) -> set[Any]:
     """Return a column's values among the open items, with one step through its index for each value."""
     query = sa.select(column).where(ITEMS.c.state == "open").order_by(column).limit(1)
@@ -124,28 +117,3 @@ def _distinct(transaction: DatabaseTransaction, column: sa.Column[Any]) -> set[A
         values.add(value)
         value = transaction.execute(query.where(column > value)).scalar()
     return values
-
-
-async def orderer_has_read(institution: Session, item: Item) -> bool:
-    """Return whether the ledger has allowed the orderer's software to read an item's records by their ids.
-
-    If the node cannot say, the answer is no, so that the writer's staff see the result.
-    """
-    unread_ids = {part.record for part in item.parts}
-    try:
-        async for entry in events_of(institution.rpc, (accounting.DECIDED.name,), item.patient):
-            event = entry.event
-            decided = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-            if (
-                event.time_ms < item.anchored_ms
-                or decided.institution != item.orderer
-                or not decided.automated
-            ):
-                continue
-            operation = access.operation_bytes(event.operation)
-            decision = await institution.state(access.DECISIONS, event.transaction, operation)
-            for verdict in decision.verdicts if decision else ():
-                unread_ids.difference_update(verdict.records or () if verdict.allow else ())
-    except Refused:
-        return False
-    return not unread_ids

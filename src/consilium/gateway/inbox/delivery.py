@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.database import DatabaseTransaction, following, inbox
+from consilium.database import DatabaseTransaction, following, inbox, member_notices
 from consilium.database.care_relationships import OPEN_DAYS_MAX
 from consilium.database.following import Follower
 from consilium.database.inbox import Item, Kind, Part
@@ -62,7 +62,7 @@ class Reading:
         reader: Who has read them.
         is_stopped: Whether nothing was requested, because the patient has stopped the following.
         orderers: The other institution that has ordered a result and may read it, by the result's id.
-        orderer_wait_ms: How long such a result waits for that institution's read.
+        orderer_wait_ms: How long such a result waits for that institution's receipt.
     """
 
     patient: bytes
@@ -117,6 +117,11 @@ def named_orders(reading: Reading, entry: Entry) -> Iterator[RecordLine]:
             continue
 
 
+def receipt_for(member: bytes, patient: bytes, part: Part) -> member_notices.Notice:
+    """Return the notice in which an orderer tells the writer that its staff must acknowledge a critical result."""
+    return member_notices.Notice(member, "result-receipt", patient, part.record)
+
+
 class Delivery:
     """The changes that one reading makes to a patient's items, inside a write transaction."""
 
@@ -160,6 +165,12 @@ class Delivery:
         return [item for item in self._items.values() if item.audience == self._audience.key]
 
     def _put(self, item: Item) -> None:
+        earlier = self._items.get(item.name)
+        if item.is_responsible and item.source != self._reading.institution:
+            for part in set(item.parts).difference(earlier.parts if earlier else ()):
+                if part.is_critical and part.record in self._reading.entries:
+                    receipt = receipt_for(self._reading.lines[part.record].author, item.patient, part)
+                    member_notices.send(self._transaction, receipt, self._now_ms)
         self._items[item.name] = item
         self._changed_names.add(item.name)
 
@@ -282,10 +293,7 @@ class Delivery:
         return part.is_critical or not (is_own_entry or notices.is_bedside_measurement(resource))
 
     def _is_ordered_here(self, part: Part) -> bool:
-        """Return whether a result names an order of this institution that nobody follows any longer.
-
-        The writer takes this institution's read as a sign that it is responsible.
-        """
+        """Return whether a result names an order of this institution that nobody follows any longer."""
         reading = self._reading
         order_ids = {
             line.record
@@ -375,7 +383,6 @@ class Delivery:
             is_responsible=is_responsible,
             due_ms=new.line.anchored_ms + reading.orderer_wait_ms if orderer else None,
             orderer=orderer,
-            anchored_ms=new.line.anchored_ms,
             patient_name=next(filter(None, patient_names), ""),
             audience=audience.key,
         )

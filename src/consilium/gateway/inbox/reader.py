@@ -32,7 +32,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 ORDERER_WAIT_MS_MAX: Final = 5 * 60_000
-"""How long the writer of a critical result waits for the orderer's gateway, which normally reads it within seconds."""
+"""How long the writer of a critical result waits for the orderer's receipt, which normally comes within seconds."""
 REPORT_RECORDS_MAX: Final = 200
 """The writer also reads the rest of a bundle of at most this size, to find the report that names the order."""
 

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from functools import partial
 from typing import Final
 
 from consilium.client.rpc import RpcClient
-from consilium.database import following, inbox
+from consilium.database import following, inbox, member_notices
 from consilium.gateway.applications.context import Services
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.charts.records import ChartReader
 from consilium.gateway.inbox.checker import Checker
 from consilium.gateway.inbox.collector import Collector
-from consilium.gateway.inbox.deadlines import Deadlines, orderer_has_read
+from consilium.gateway.inbox.deadlines import Deadlines
 from consilium.gateway.inbox.reader import NoticeReader
 from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.inbox.routes import Feeds, InboxRoutes
@@ -42,14 +41,12 @@ class Inbox:
         escalation_minutes: int,
     ) -> None:
         session, database, staff = services.session, services.database, smart.staff.everybody
-        database.prepare(following.SCHEMA)
-        database.prepare(inbox.SCHEMA)
+        for store in (following, inbox, member_notices):
+            database.prepare(store.SCHEMA)
         escalation_ms = escalation_minutes * 60_000
         reader = ChartReader(custodians, lambda: session.clock_ms)
         roster = Roster(session, database, services.gate, staff, smart.session_keys.session)
-        self._deadlines = Deadlines(
-            database, roster, lambda: session.clock_ms, escalation_ms, partial(orderer_has_read, session)
-        )
+        self._deadlines = Deadlines(database, roster, lambda: session.clock_ms, escalation_ms)
         notice_reader = NoticeReader(
             session,
             database,

@@ -11,7 +11,7 @@ from consilium.client.events import Bookmark
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.database import following, inbox
+from consilium.database import following, inbox, member_notices
 from consilium.database.following import Follower
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.inbox.checker import Checker
@@ -40,18 +40,15 @@ class Practice(NoticeReader):
         super().__init__(session, database, gate, self, self, self, None, ESCALATION_MS)
         database.prepare(following.SCHEMA)
         database.prepare(inbox.SCHEMA)
+        database.prepare(member_notices.SCHEMA)
         self.database, self.now_ms = database, NOW_MS
         self.lines, self.entries, self.requests = {}, {}, []
         self.permitted, self.clinicians, self.unreachable = {GENERAL}, [LEE, MOSS], set()
-        self.has_orderer_read = False
         self.checker = Checker(database, self, lambda: self.now_ms)
-        self.deadlines = Deadlines(database, self, lambda: self.now_ms, ESCALATION_MS, self.was_read)
+        self.deadlines = Deadlines(database, self, lambda: self.now_ms, ESCALATION_MS)
 
     async def nothing_withheld(self, requester, disclosures):
         return set()
-
-    async def was_read(self, item):
-        return self.has_orderer_read
 
     async def situation(self, patient, checks):
         if patient in self.unreachable:
@@ -286,24 +283,44 @@ async def test_the_writer_must_acknowledge_a_critical_result_without_following_a
 
 
 @pytest.mark.parametrize(
-    ("compartment", "has_read", "kinds_at_first", "kinds_later"),
+    ("compartment", "receipt_sender", "kinds_at_first", "kinds_later"),
     [
-        (GENERAL, True, [], []),
-        (GENERAL, False, [], ["result!"]),
-        (SENSITIVE, False, ["result!"], ["result!"]),
+        (GENERAL, HOSPITAL, [], []),
+        (GENERAL, BEN, [], ["result!"]),
+        (GENERAL, None, [], ["result!"]),
+        (SENSITIVE, None, ["result!"], ["result!"]),
     ],
 )
-async def test_the_writer_steps_in_unless_the_orderer_reads(
-    practice, compartment, has_read, kinds_at_first, kinds_later
+async def test_the_writer_steps_in_unless_the_orderer_sends_a_receipt(
+    practice, compartment, receipt_sender, kinds_at_first, kinds_later
 ):
     practice.do(following.end, ADA, following.REGISTRATION)
     order_id = await practice.receive({"resourceType": "ServiceRequest"})
     based_on = [{"reference": f"ServiceRequest/{order_id.hex()}"}]
-    await practice.receive(result(NOW, 7, "HH", basedOn=based_on), author=PRACTICE, compartment=compartment)
+    record_id = await practice.receive(
+        result(NOW, 7, "HH", basedOn=based_on), author=PRACTICE, compartment=compartment
+    )
     assert practice.kinds(b"", inbox.ALL_CLINICIANS) == kinds_at_first
-    practice.has_orderer_read = has_read
+    if receipt_sender:
+        receipt = member_notices.Notice(receipt_sender, "result-receipt", ADA, record_id)
+        practice.do(member_notices.receive, receipt, NOW_MS)
     await practice.wait(5 * 60_000)
     assert practice.kinds(b"", inbox.ALL_CLINICIANS) == kinds_later
+
+
+@pytest.mark.parametrize("obstacle", [None, "stop", "no clinician", "no order"])
+async def test_only_an_orderer_whose_inbox_has_the_result_sends_a_receipt(practice, obstacle):
+    if obstacle != "no order":
+        practice.do(following.start, ORDER)
+    if obstacle == "stop":
+        practice.do(following.stop, ADA, NOW_MS)
+    if obstacle == "no clinician":
+        practice.clinicians = []
+    record_id = await practice.receive(
+        result(NOW, 7, "HH", identifier=ORDER_NUMBER), result(NOW, 4, identifier=ORDER_NUMBER)
+    )
+    receipts = [(notice.member, notice.subject) for notice in practice.do(member_notices.due, NOW_MS, 10)]
+    assert receipts == ([] if obstacle else [(HOSPITAL, record_id)])
 
 
 async def test_an_unacknowledged_critical_item_goes_to_the_team_and_then_to_everybody(practice):
