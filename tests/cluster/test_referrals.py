@@ -12,6 +12,7 @@ from consilium.client.events import events_of
 from consilium.client.patient_calls import PatientChannel
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.records.records import RECORDS
 from consilium.database import inbox, member_notices, open_database, referrals
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
@@ -231,6 +232,11 @@ async def test_a_referral_and_an_order_go_from_one_ehr_to_another_and_back(reser
             assert sensitive_id not in await summaries(recipient, "recipient")
             await grant(recipient_id, list(map(bytes.fromhex, needs[0]["compartments"])))
             await expect_inbox(moss, ("referral", "", ""))
+            answer_id = await create(receiving, recipient, task(patient, sensitive_id, "received"))
+            request_record, answer_record = await ada.states(
+                RECORDS, [bytes.fromhex(sensitive_id), bytes.fromhex(answer_id)]
+            )
+            assert answer_record.compartment in (request_record.compartment, *request_record.also)
             revoked = order("Infection clinic", meta=label, id=sensitive_id, status="revoked")
             assert (await sender.put(f"/fhir/ServiceRequest/{sensitive_id}", revoked)).status == 200
             await expect_state(recipient, "recipient", sensitive_id, "cancelled")

@@ -9,7 +9,13 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.strict_json import parse_validated
 from consilium.ingest.classification.classifier import Author, Classified, classify
-from consilium.ingest.classification.links import SourcedResource, links_of, named_classes, plain_reference
+from consilium.ingest.classification.links import (
+    SourcedResource,
+    answered_orders,
+    links_of,
+    named_classes,
+    plain_reference,
+)
 from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
@@ -139,7 +145,11 @@ class ImportClassifier:
 
     def _linked_classes(self, patient: bytes, resources: list[SourcedResource]) -> dict[str, tuple[int, ...]]:
         resources = with_message_visits(resources, self.table) if self.table.screens_letters else resources
-        references = (link for _, resource in resources for link in links_of(resource, self.table))
+        references = (
+            link
+            for _, resource in resources
+            for link in (*links_of(resource, self.table), *answered_orders(resource))
+        )
         return self._earlier_classes.by_reference(patient, references) | self._run_classes_by_patient.get(
             patient, {}
         )

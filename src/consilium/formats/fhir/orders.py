@@ -35,7 +35,7 @@ def critical_flag(result: Resource) -> str:
 
 def order_numbers_of(order: Resource) -> set[tuple[str, str]]:
     """Return an order's identifiers, with and without their systems, because HL7 v2 may state the number alone."""
-    pairs = _identifier_pairs(order)
+    pairs = identifier_pairs(order)
     return pairs | {("", value) for _, value in pairs}
 
 
@@ -63,11 +63,11 @@ def names_order(
     """Return whether a record names an order by a reference or by an identifier."""
     links = order_links(result)
     return any(text(link.get("reference")) in order_references for link in links) or any(
-        not _identifier_pairs(element).isdisjoint(order_numbers) for element in (result, *links)
+        not identifier_pairs(element).isdisjoint(order_numbers) for element in (result, *links)
     )
 
 
-def _identifier_pairs(element: Resource) -> set[tuple[str, str]]:
+def identifier_pairs(element: Resource) -> set[tuple[str, str]]:
     """Return the system and value of each identifier of a resource or reference."""
     pairs = {
         (text(identifier.get("system")), text(identifier.get("value")))

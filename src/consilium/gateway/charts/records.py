@@ -729,7 +729,7 @@ def _chart_records(
                 notice=opened_record.notice,
                 is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
-                categories=_categories(
+                categories=record_categories(
                     record_line, opened_record.payload, general_compartments, header.labels
                 )
                 if general_compartments
@@ -739,7 +739,7 @@ def _chart_records(
     return chart_records
 
 
-def _categories(
+def record_categories(
     record_line: RecordLine, payload: bytes, general_compartments: Collection[bytes], labels: Collection[str]
 ) -> frozenset[int] | None:
     """Return a record's sensitivity categories, or None if its content does not explain each of its compartments.

@@ -15,17 +15,22 @@ from consilium.client import notifications
 from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.database import DatabaseTransaction, following, member_notices, referrals, staff_merges
 from consilium.database.referrals import Need, Referral
 from consilium.formats.fhir.display import mapping
+from consilium.formats.fhir.orders import order_numbers_of
 from consilium.formats.fhir.patient_details import name_of
 from consilium.formats.fhir.referrals import OPEN_STATES, Version, kind_of, with_content
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.applications.context import Services
-from consilium.gateway.charts.records import ChartReader
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.charts.records import ChartReader, record_categories
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.referrals import access, effects
 from consilium.gateway.referrals.own_records import Content, addresses_of, belongs, read_own, versions_of
+from consilium.ingest.classification.links import order_names
+from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.validation.sender_addresses import DELETED
 from consilium.ledger.errors import Refused
 
@@ -55,7 +60,8 @@ class _Look(NamedTuple):
 class Refresher:
     """Looks at the referrals that are due. Several gateways may do so at once."""
 
-    def __init__(self, services: Services, reader: ChartReader) -> None:
+    def __init__(self, services: Services, reader: ChartReader, earlier_classes: EarlierClasses) -> None:
+        self._earlier_classes = earlier_classes
         self._services = services
         self._session = services.session
         self._database = services.database
@@ -202,7 +208,23 @@ class Refresher:
                 contents[record_id] = entry and Content(
                     record_id, entry.resource, addresses_of(entry.type, record_id)
                 )
+            request_lines = [
+                line for history in histories if history[0].record == referral.request for line in history
+            ]
+            for line in request_lines:
+                if (entry := entries.get(line.record)) is not None:
+                    await self._database.run(self._note_categories, referral, line, entry, scope)
         return contents
+
+    def _note_categories(self, referral: Referral, line: RecordLine, request: Entry, scope: Scope) -> None:
+        """Make the import give a sensitive request's categories to its answers, before anybody here is told of it.
+
+        The ledger does not name the categories, so a request whose content does not explain them counts as restricted.
+        """
+        categories = record_categories(line, request.original, scope.general, ()) or {RESTRICTED}
+        references = [f"ServiceRequest/{record_id.hex()}" for record_id in (referral.request, line.record)]
+        names = (*references, *order_names(references, order_numbers_of(request.resource)))
+        self._earlier_classes.note(referral.patient, dict.fromkeys(names, sorted(categories)))
 
     async def _patient_name(self, patient: bytes) -> str:
         """Return the name in the chart, because a recipient often has no Patient of its own."""

@@ -18,6 +18,7 @@ from consilium.gateway.referrals.refresh import Refresher
 from consilium.gateway.referrals.routes import ReferralRoutes
 from consilium.gateway.shared.notice_delivery import deliver_notices
 from consilium.gateway.shared.upkeep import upkeep
+from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.runtime.periodic import Pause
 
@@ -45,7 +46,7 @@ class Referrals:
         self._services = services
         self._has_work = asyncio.Event()
         self._collector = Collector(session, journal, self._has_work.set)
-        self._refresher = Refresher(services, reader)
+        self._refresher = Refresher(services, reader, EarlierClasses(journal, session.wallet))
         self.routes = ReferralRoutes(services, Visibility(session, services.gate, reader)).routes
 
     async def run(self) -> None:

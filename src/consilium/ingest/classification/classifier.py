@@ -40,7 +40,9 @@ from consilium.ingest.classification.letters import (
     is_report_text,
 )
 from consilium.ingest.classification.links import (
+    RECEIVED_ORDER,
     SourcedResource as SourcedResource,
+    answered_orders,
     is_document,
     link_elements,
     links_of,
@@ -170,6 +172,8 @@ def classify(
         _by_content(evidence, sourced_resource.resource, table)
         if has_part2:
             _by_author(evidence, sourced_resource.resource, table, author)
+    if classes_by_reference and any(name.startswith(RECEIVED_ORDER) for name in classes_by_reference):
+        _by_received_order(evidence_list, resources, table, classes_by_reference)
     _follow_links(evidence_list, resources, table, classes_by_reference or {})
     born_ms = _birth_ms(resources, birth_date)
     for evidence, sourced_resource in zip(evidence_list, resources, strict=True):
@@ -396,6 +400,29 @@ def _by_author(evidence: _Evidence, resource: Mapping[str, Any], table: Table, a
     ]
     if author.is_part2 or part2_authors:
         evidence.add("author", [SUBSTANCE_USE], "Part 2 program" if author.is_part2 else part2_authors[0])
+
+
+def _by_received_order(
+    evidence_list: Sequence[_Evidence],
+    resources: Sequence[SourcedResource],
+    table: Table,
+    classes_by_name: Mapping[str, tuple[int, ...]],
+) -> None:
+    """Give the categories of another member's order to its answers, and to the results that they list."""
+    index_by_reference = targets(resources, table)
+    for index, (_, resource) in enumerate(resources):
+        classes = {code for name in answered_orders(resource) for code in classes_by_name.get(name, ())}
+        answer_indexes = [index] if classes else []
+        while answer_indexes:
+            answer_index = answer_indexes.pop()
+            evidence, answer = evidence_list[answer_index], resources[answer_index].resource
+            if classes <= evidence.firm and answer_index != index:
+                continue
+            evidence.add("link", classes, "the order that it answers")
+            links = (*parts(answer.get("result")), *parts(answer.get("hasMember")))
+            references = (plain_reference(str(link.get("reference"))) for link in links)
+            listed_indexes = {index_by_reference.get(reference, index) for reference in references}
+            answer_indexes += listed_indexes - {index}
 
 
 def _follow_links(

@@ -8,17 +8,22 @@ resource, while *visit links* pass it only to notes, reports and bills.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.formats.fhir.values import parts
+from consilium.formats.fhir import orders
+from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, with_focus
+from consilium.formats.fhir.values import parts, text
 from consilium.ingest.classification.table import Table
 
 _TYPE_AND_ID: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_history/[^/]+)?$")
 """Matches the type and id at the end of a reference, on any server."""
+_ANSWER_TYPES: Final = ("Appointment", "ServiceRequest", "Task", *DOCUMENT_TYPES, *RESULT_TYPES)
 VISIT_NUMBER: Final = "visit-number"
 """The prefix of the name by which a screened letter from HL7 v2 refers to an earlier visit."""
+RECEIVED_ORDER: Final = "received-order"
+"""The prefix of the names under which the categories of another member's referral or order are remembered."""
 ORIGINAL_TITLE: Final = "The original of records that were made from it"
 """The attachment title by which the importer recognises an original, also one from an earlier release."""
 
@@ -94,6 +99,21 @@ def named_classes(
         if resource_classes != (GENERAL,)
         for name in names_of(sourced_resource, table)
     }
+
+
+def order_names(references: Iterable[str], order_numbers: Iterable[tuple[str, str]]) -> list[str]:
+    """Return the names of a received order that has these references and identifiers."""
+    names = (*map(plain_reference, references), *map("|".join, order_numbers))
+    return [f"{RECEIVED_ORDER}|{name}" for name in names if name]
+
+
+def answered_orders(resource: Mapping[str, Any]) -> list[str]:
+    """Return the names of the received orders that a resource may answer. An HL7 v2 result has only their number."""
+    if resource.get("resourceType") not in _ANSWER_TYPES:
+        return []
+    links = orders.order_links(with_focus(resource))
+    order_numbers = (pair for element in (resource, *links) for pair in orders.identifier_pairs(element))
+    return order_names((text(link.get("reference")) for link in links), order_numbers)
 
 
 def _add_references(
