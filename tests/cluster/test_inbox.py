@@ -132,6 +132,7 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             assert (duty["is_responsible"], duty["patient"]["name"]) == (True, "Ada Quillon")
             counts = (await doctor.get("/staff/inbox/counts")).json
             assert (counts["open"], counts["critical"]) == (3, 1)
+            assert (await doctor.get("/staff/inbox/counts")).json == counts
             first_page = (await doctor.get("/staff/inbox?limit=2")).json
             last_page = (await doctor.get(f"/staff/inbox?limit=2&cursor={first_page['next']}")).json
             assert (first_page["items"] + last_page["items"], last_page["next"]) == (
@@ -192,6 +193,16 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
 
             # A block hides an item that is already stored, and leaves no gap in the count.
             await create(hospital, hospital_ehr, result(now(cluster), 3.9, **subject))
+            await expect(doctor, "result")
+
+            async def read_counts():
+                return (await doctor.get("/staff/inbox/counts")).json
+
+            # A further result joins the item, which changes the marker but no number.
+            counts = await read_counts()
+            await create(hospital, hospital_ehr, result(now(cluster), 4.2, **subject))
+            later_counts = await LOCAL_POLL.poll(read_counts, lambda latest: latest != counts)
+            assert [name for name in counts if later_counts[name] != counts[name]] == ["marker"]
             (ordinary,) = await expect(doctor, "result")
             await sdk.consent.grant(
                 ada, doctor.wallet.identity, not_after_ms=ada.clock_ms + DAY_MS, effect="deny"

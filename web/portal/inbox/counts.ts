@@ -13,6 +13,8 @@ export interface InboxCounts {
   critical: number;
   kinds: Record<string, number | undefined>;
   has_more: boolean;
+  /** Changes when any item does, even if the numbers stay the same. */
+  marker: string;
 }
 
 /** Dispatches `change` when the counts change, and when the gateway stops or resumes answering. */

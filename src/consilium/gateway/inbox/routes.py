@@ -1,7 +1,7 @@
 """The routes with which staff work through their inbox.
 
 GET  /staff/inbox                        list your items and your teams', with the critical ones first
-GET  /staff/inbox/counts                 count the open ones
+GET  /staff/inbox/counts                 count the open ones; `marker` changes when any of them does
 GET  /staff/inbox/ID                     read one item
 POST /staff/inbox/ID/acknowledgement     {"version": N}
 """
@@ -123,6 +123,7 @@ class InboxRoutes:
                 "open": len(views),
                 "critical": sum(view.is_critical for view in views),
                 "kinds": Counter(view.kind for view in views),
+                "marker": self._database.lookup("inbox.marker", msgspec.json.encode(views)).hex(),
                 "has_more": len(rows) > COUNTED_ITEMS_MAX or scan_end is not None,
             }
         )
