@@ -13,6 +13,7 @@ from consilium.cli.main import app
 from consilium.client.events import events_of
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.records.records import RECORDS
 from consilium.database import following, inbox, open_database, staff_reads
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
@@ -187,9 +188,14 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             await acknowledge(partner, answer)
             await acknowledge(doctor, *await expect(doctor, "result!"))
 
-            await create(practice, practice_ehr, order | {"code": HIV_TEST})
+            order_id = await create(practice, practice_ehr, order | {"code": HIV_TEST})
             (request,) = await LOCAL_POLL.poll(lambda: refused_requests(cluster, account))
             assert request.reader == partner.wallet.identity
+            order_record = await ada.state(RECORDS, bytes.fromhex(order_id))
+            assert {line.compartment for line in request.lines} == {
+                order_record.compartment,
+                *order_record.also,
+            }
 
             # A block hides an item that is already stored, and leaves no gap in the count.
             await create(hospital, hospital_ehr, result(now(cluster), 3.9, **subject))

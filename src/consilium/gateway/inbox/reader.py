@@ -12,7 +12,6 @@ from consilium.client.operations.charts.scope import scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.client.session import Session
-from consilium.contracts.access.access import COMPARTMENTS_PER_REQUEST_MAX
 from consilium.database import Database, following, inbox
 from consilium.database.following import Follower
 from consilium.database.inbox import Check, Item
@@ -237,9 +236,10 @@ class NoticeReader:
         return replace(reading, orderers=orderers, orderer_wait_ms=self._orderer_wait_ms)
 
     async def ask_for_access(self, situation: Situation, order_id: bytes) -> None:
-        """Ask the patient to let the orderer of a sensitive test read its result, as the portal's request does.
+        """Ask the patient to let the orderer of a sensitive test read its result.
 
         This is the one request that the ledger is expected to refuse, because the patient learns of it that way.
+        It names only the order's own compartments, which the order's anchor has already shown to the other members.
         """
         order, line = (
             next((follower for follower in situation.followers if order_id in follower.records), None),
@@ -252,7 +252,7 @@ class NoticeReader:
             if not scope.denies(line):
                 if not scope.permits(line):
                     requester = await self._roster.signing(candidate)
-                    compartments = scope.sensitive[:COMPARTMENTS_PER_REQUEST_MAX]
+                    compartments = sorted({line.compartment, *line.also} - scope.permitted)
                     await access.request(
                         requester.session, TREATMENT, compartments=compartments, automated=True
                     )
