@@ -70,7 +70,7 @@ from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
 from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.shared.upkeep import upkeep
-from consilium.gateway.smart.patients import Patients
+from consilium.gateway.smart.patients import Patients, PatientSearch
 from consilium.gateway.smart.routes.people import PATIENT_SEARCH
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.staff import actions as desks, chart_status, deaths, filing_choices, note_categories
@@ -417,7 +417,8 @@ async def serve(
     app[ROUTE_OPTIONS] = applications.options
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
-    app[PATIENT_SEARCH] = partial(search_for_launch, patient_search, gate)
+    launch_search: PatientSearch = partial(search_for_launch, patient_search, gate)
+    app[PATIENT_SEARCH] = launch_search
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health.report, BacklogMetrics(database), *registries)

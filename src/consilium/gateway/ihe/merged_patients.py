@@ -54,6 +54,6 @@ def _extend(
     values = list(parts(resource.get(element)))
     for addition in additions:
         if not any(all(value.get(name) == addition.get(name) for name in key_fields) for value in values):
-            values.append(addition)
+            values.append(dict(addition))
     if values:
         resource[element] = values

@@ -203,7 +203,8 @@ def _reply_due_ms(earlier: Progress | None, progress: Progress, now_ms: int) -> 
     """Return when an open referral now comes back, or None if its time stays. An accepted test keeps its time."""
     if progress.state == "booked" and progress.booking and progress.booking.start:
         try:
-            return max(now_ms, moment(progress.booking.start, strict.date_zone()).start_ms) + REPLY_MS
+            start_ms = moment(progress.booking.start, strict.date_zone()).start_ms
+            return max(now_ms, start_ms or now_ms) + REPLY_MS
         except (ValueError, OverflowError):
             return None
     was_put_off = earlier is not None and earlier.state in ("booked", "declined", "replied")

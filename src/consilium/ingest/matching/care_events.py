@@ -164,7 +164,9 @@ def _note_following(
         version.names,
         creator,
         tuple(
-            filter(None, (fingerprint.reference, "id" in resource and f"{fingerprint.kind}/{resource['id']}"))
+            filter(
+                None, (fingerprint.reference, resource.get("id") and f"{fingerprint.kind}/{resource['id']}")
+            )
         ),
     )
     if fingerprint.kind == "Patient":
