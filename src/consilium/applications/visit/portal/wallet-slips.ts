@@ -1,9 +1,7 @@
 // Derives a booking's secret from the wallet of the person who books, so that each of their devices can cancel or move it.
 //
-// An Ed25519 signature is deterministic, and nobody else can compute it. The clinic therefore still cannot sign for the patient.
+// Only the holder of that wallet can compute the secret, so the clinic cannot sign for the patient.
 
-import { tagged } from "consilium-web/client/hash.js";
-import { SECRET_BYTES } from "consilium-web/client/codes.js";
 import type { Session } from "consilium-web/client/session.js";
 import { fromHex } from "consilium-web/msgpack.js";
 import { newSlip, type Slip, slipOf } from "./keys.js";
@@ -13,9 +11,7 @@ const BOOKINGS_PER_SLOT_MAX = 16;
 
 function slipsFor({ wallet, chainId }: Session, patient: string, offer: string, place: number): Slip[] {
   const slot = new TextEncoder().encode(`${patient} ${offer} ${place}`);
-  const seed = wallet.sign(tagged("consilium/visit/wallet-slip/1", fromHex(chainId), slot));
-  return Array.from({ length: BOOKINGS_PER_SLOT_MAX }, (_, index) =>
-    slipOf(tagged("consilium/visit/wallet-slip-seed/1", seed, Uint8Array.of(index)).subarray(0, SECRET_BYTES)));
+  return Array.from({ length: BOOKINGS_PER_SLOT_MAX }, (_, index) => slipOf(wallet.ownId("visit.slip", fromHex(chainId), slot, Uint8Array.of(index))));
 }
 
 /** Returns the first derived slip with which nobody has booked this slot, or a random one if all are used. */
