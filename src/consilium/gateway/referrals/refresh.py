@@ -205,8 +205,10 @@ class Refresher:
             )
             for record_id in requested_ids:
                 entry = entries.get(record_id)
-                contents[record_id] = entry and Content(
-                    record_id, entry.resource, addresses_of(entry.type, record_id)
+                contents[record_id] = (
+                    None
+                    if entry is None
+                    else Content(record_id, entry.resource, addresses_of(entry.type, record_id))
                 )
             request_lines = [
                 line for history in histories if history[0].record == referral.request for line in history
