@@ -50,6 +50,7 @@ class Follower(msgspec.Struct, frozen=True):
         records: The versions of the record that is the reason. Their erasure ends the following.
         references: The references by which a result can name the order, such as `ServiceRequest/ID`.
         order_numbers: The system and value of each of the order's identifiers.
+        performers: The ledger ids that the order names as its performers.
         is_sensitive: Whether the record is in a sensitive category, so that a representative must not learn of it.
     """
 
@@ -65,6 +66,7 @@ class Follower(msgspec.Struct, frozen=True):
     order_numbers: tuple[tuple[str, str], ...] = ()
     is_sensitive: bool = False
     orderer: bytes = b""
+    performers: tuple[bytes, ...] = ()
 
     @property
     def follows_chart(self) -> bool:

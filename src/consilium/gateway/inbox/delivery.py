@@ -21,6 +21,7 @@ from consilium.database.following import Follower
 from consilium.database.inbox import Item, Kind, Part
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.patient_details import name_of
+from consilium.formats.fhir.referrals import DOCUMENT_TYPES
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.inbox import notices
@@ -276,6 +277,8 @@ class Delivery:
     def _order_of(self, entry: Entry) -> Follower | None:
         entries = self._reading.answering(entry)
         followers = (follower for follower in self._audience.followers if not follower.follows_chart)
+        if entry.type in DOCUMENT_TYPES and entry.author == self._reading.institution:
+            followers = (order for order in followers if _is_performed_by(entry.author, order))
         return next((follower for follower in followers if answers(entries, follower)), None)
 
     def _is_wanted(self, new: NewRecord, kind: Kind, part: Part) -> bool:
@@ -387,6 +390,11 @@ class Delivery:
             audience=audience.key,
         )
         self._put(inbox.assigned(self._transaction, item, self._now_ms))
+
+
+def _is_performed_by(institution: bytes, order: Follower) -> bool:
+    """Return whether an institution has referred to itself, or has ordered a test without naming anybody else."""
+    return institution in order.performers or (order.reason == "order" and not order.performers)
 
 
 def _is_during(time_ms: int, kind: Kind, stay: Part) -> bool:

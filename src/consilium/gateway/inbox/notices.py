@@ -12,11 +12,11 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database.inbox import Kind, Part
 from consilium.formats import strict
 from consilium.formats.fhir import display, orders
+from consilium.formats.fhir.referrals import RESULT_TYPES
 from consilium.formats.fhir.values import code, codes, parts, text
 from consilium.gateway.charts.chart import Entry
 from consilium.ingest.matching.care_events import INPATIENT_CLASSES
 from consilium.ingest.matching.fingerprints import Stage, original_bytes, stage_of
-from consilium.ingest.matching.following_events import RESULT_TYPES
 from consilium.ingest.validation.periods import data_period
 
 Resource = Mapping[str, Any]

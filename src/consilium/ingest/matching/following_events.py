@@ -20,6 +20,7 @@ from consilium.database.care_relationships import RECORDS_MAX, Care
 from consilium.database.following import Follower, Reason
 from consilium.formats import strict
 from consilium.formats.fhir import display, orders
+from consilium.formats.fhir.referrals import RESULT_TYPES, recipients_of
 from consilium.formats.fhir.values import parts, text
 from consilium.ingest.validation.periods import data_period
 
@@ -35,7 +36,6 @@ ANSWERED_ORDER_MS: Final = 30 * DAY_MS
 """How long further results of an answered order are awaited."""
 ANCHORING_MS: Final = 5_000
 """The wait before a new record is first looked for on the ledger. Its event usually ends the wait earlier."""
-RESULT_TYPES: Final = ("DiagnosticReport", "Observation")
 _RESPONSIBLE_ELEMENTS: Final = {
     "CarePlan": "author",
     "Patient": "generalPractitioner",
@@ -213,6 +213,7 @@ def _start(
         references=(*references, *record.own_references) if is_order else (),
         order_numbers=tuple(sorted(orders.order_numbers_of(record.resource))) if is_order else (),
         is_sensitive=record.is_sensitive,
+        performers=tuple(recipients_of(record.resource)),
     )
     following.start(transaction, follower)
     return follower

@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from consilium.client.events import Bookmark
@@ -131,6 +132,13 @@ class Practice(NoticeReader):
     def kinds(self, clinician=LEE, *teams):
         return sorted(item.kind + "!" * item.is_critical for item in self.items(clinician, *teams))
 
+    def order(self, **fields):
+        """Follow an order of Dr. Moss, which comes back after a day."""
+        self.do(following.start, msgspec.structs.replace(ORDER, **fields))
+        name, parts = following.due_name(ORDER.name), (inbox.Part("K"),)
+        due = inbox.Item(ADA, name, "overdue-order", parts, clinician=MOSS, due_ms=NOW_MS + DAY_MS)
+        self.do(inbox.add, due, NOW_MS)
+
     def acknowledge(self):
         for item in self.items():
             self.do(inbox.close, ADA, item.name, self.now_ms, LEE)
@@ -250,16 +258,7 @@ async def test_after_the_patients_stop_nothing_is_read(practice):
 
 
 async def test_an_orderer_gets_only_the_orders_results_and_must_acknowledge_them(practice):
-    practice.do(following.start, ORDER)
-    due = inbox.Item(
-        ADA,
-        following.due_name("order"),
-        "overdue-order",
-        (inbox.Part("K"),),
-        clinician=MOSS,
-        due_ms=NOW_MS + DAY_MS,
-    )
-    practice.do(inbox.add, due, NOW_MS)
+    practice.order()
     await practice.receive(stay(NOW), result(NOW, 3, status="preliminary", identifier=ORDER_NUMBER))
     await practice.wait(DAY_MS)
     assert practice.kinds(MOSS) == ["overdue-order", "result"]
@@ -387,3 +386,21 @@ async def test_a_patients_erasure_deletes_her_followers_and_items(practice):
     practice.database.erase(ADA, [following.SCHEMA, inbox.SCHEMA])
     practice.do(following.start, FAMILY_DOCTOR)
     assert (practice.items(), practice.do(following.stored, [ADA], NOW_MS)) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("reason", "performers", "author", "kind"),
+    [
+        ("referral", (HOSPITAL,), PRACTICE, "overdue-order"),
+        ("referral", (), PRACTICE, "overdue-order"),
+        ("order", (HOSPITAL,), PRACTICE, "overdue-order"),
+        ("referral", (HOSPITAL,), HOSPITAL, "letter"),
+        ("referral", (PRACTICE,), PRACTICE, "letter"),
+        ("order", (), PRACTICE, "letter"),
+    ],
+)
+async def test_the_senders_own_letter_is_no_answer(practice, reason, performers, author, kind):
+    practice.order(reason=reason, performers=performers)
+    await practice.receive(letter(NOW, "11488-4", identifier=ORDER_NUMBER), author=author)
+    await practice.wait(DAY_MS)
+    assert practice.kinds(MOSS) == [kind]
