@@ -29,6 +29,7 @@ from scripts.tooling.benchmark import (
     gateways,
     genomes,
     growth,
+    inbox,
     journal,
     observers,
     overload,
@@ -79,7 +80,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|state",
+        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|inbox|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
@@ -123,6 +124,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     )
     patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
     growth.add_options(commands.add_parser("growth", help="what requests cost with ten times the data"))
+    inbox.add_options(commands.add_parser("inbox", help="from an HL7 v2 result to another hospital's inbox"))
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
     for name in commands.choices.keys() - {"figures"}:
@@ -382,6 +384,8 @@ def main() -> int:
         measurements = asyncio.run(patients.run(options, progress))
     elif options.command == "growth":
         measurements = asyncio.run(growth.run(options, progress))
+    elif options.command == "inbox":
+        measurements = asyncio.run(inbox.run(options, progress))
     elif options.command == "steps":
         measurements = steps.run(options, progress)
     else:
