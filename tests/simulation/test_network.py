@@ -2,7 +2,10 @@
 
 import ast
 import base64
+import json
 import secrets
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -11,6 +14,7 @@ import pytest
 
 from consilium.testkit.simulation import model
 from consilium.testkit.simulation.declarations import ONLY_ALLOWED
+from consilium.testkit.simulation.inboxes import NO_FORBIDDEN_NOTICE, TOLD_ONCE
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.replacements import REPLACED
 from consilium.testkit.simulation.runner import Outcome
@@ -27,6 +31,7 @@ FIXED_SEEDS = {
     3: (50, "trials datasets questions genomes rewards", "research"),
     4: (50, "agreements directory federation register timestamps", "feeds"),
     12: (16, "recovery", ""),
+    21: (26, "", "notices referrals faults"),
 }
 """The steps of each seed's story, the applications that it must reach, and the other groups that it may use.
 
@@ -68,6 +73,18 @@ def test_a_story_reaches_its_applications_and_breaks_no_invariant(simulator, see
     assert [
         name for name in report["unfinished_checks"] if name.partition(".")[0] in applications.split()
     ] == []
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("fault", "invariant", "step"),
+    [("lose_the_followers_notice", TOLD_ONCE, 6), ("ignore_the_patients_stop", NO_FORBIDDEN_NOTICE, 8)],
+)
+def test_an_injected_fault_in_the_inbox_is_detected(fault, invariant, step):
+    command = [sys.executable, "-m", "tests.simulation.notice_faults", fault]
+    output = subprocess.run(command, cwd=PROJECT, stdout=subprocess.PIPE, check=True).stdout
+    assert json.loads(output) == [invariant, step]
 
 
 def test_the_fixed_seeds_reach_every_bundled_application():
