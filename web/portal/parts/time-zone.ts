@@ -20,3 +20,10 @@ export function formatInZone(ms: number, options: Intl.DateTimeFormatOptions, zo
   const parts = dateFormat(locale(), { timeZone, timeZoneName: "shortGeneric" }).formatToParts(ms);
   return `${text} (${parts.find((part) => part.type === "timeZoneName")?.value})`;
 }
+
+/** Returns a FHIR instant in this device's UTC offset at that moment, such as 2027-01-14T09:30:00+01:00. */
+export function localInstant(date: Date): string {
+  const offsetMinutes = -date.getTimezoneOffset();
+  const clockTime = new Date(date.getTime() + offsetMinutes * 60_000).toISOString().slice(0, 19);
+  return `${clockTime}${offsetMinutes < 0 ? "-" : "+"}${new Date(Math.abs(offsetMinutes) * 60_000).toISOString().slice(11, 16)}`;
+}

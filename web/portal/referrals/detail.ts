@@ -7,6 +7,7 @@ import { object, objects, text } from "../../clinical/elements.ts";
 import { sourceName } from "../chart/source-names.ts";
 import { actionButton, type Field, form, formatTime, type FormValues, isoDay, summaryList } from "../parts/kit.ts";
 import { Part } from "../parts/part.js";
+import { localInstant } from "../parts/time-zone.ts";
 import { clinicianSource, SourceController, type ClinicianSource } from "../records/index.ts";
 import type { Shift } from "../shift/shift.js";
 import { chosenMeta } from "../work/note-categories.ts";
@@ -94,14 +95,15 @@ class ReferralDetail extends Part {
     const end = new Date(start.getTime() + Number(values.text("minutes")) * 60_000);
     return this.#answer(`${key} ${start.getTime()} ${end.getTime()}`, [{
       resourceType: "Appointment", identifier: newIdentifier(), status: "booked", description: titleOf(this.referral), basedOn: [this.#request],
-      start: start.toISOString(), end: end.toISOString(), participant: [{ actor: this.#patient, status: "accepted" }],
+      start: localInstant(start), end: localInstant(end), participant: [{ actor: this.#patient, status: "accepted" }],
     }]);
   }
 
   async #reply(values: FormValues, key: string): Promise<void> {
     const letter = values.text("letter");
     const meta = await chosenMeta(this, letter);
-    await this.#answer(`${key} ${letter}`, [{ ...letterOf(this.shift, "reply", this.#patient, this.#request, letter), ...(meta && { meta }) }, this.#task("completed")]);
+    const title = t(`referral.reply.title.${this.referral.kind}`);
+    await this.#answer(`${key} ${letter}`, [{ ...letterOf(this.shift, "reply", this.#patient, this.#request, letter, title), ...(meta && { meta }) }, this.#task("completed")]);
   }
 
   async #cancel(): Promise<void> {

@@ -1,4 +1,4 @@
-// The worklists of referrals and laboratory orders: `#/referrals` (received), `#/referrals/sent`, and each with `/closed`.
+// The worklists of referrals and laboratory orders: `#/referrals/received`, `#/referrals/sent`, and each with `/closed`.
 // `#/referrals/ID` shows one. Every load appears in the patients' logs, so the page does not poll.
 
 import { html, nothing } from "lit";
@@ -19,17 +19,25 @@ class ReferralsPage extends WorkPage {
   protected readonly application = "";
   #referrals: StaffReferral[] = [];
   #cursor: string | null = null;
+  #defaultList = "received";
 
   get #id(): string {
     return /^[0-9a-f]{32}$/.test(this.path[0] ?? "") ? this.path[0] : "";
   }
 
   get #list(): string {
-    return LISTS.find((list) => list === this.path.join("/")) ?? LISTS[0];
+    return LISTS.find((list) => list === this.path.join("/")) ?? this.#defaultList;
   }
 
   override async load(): Promise<void> {
-    await (this.#id ? this.#show([await this.api.get<StaffReferral>(`${PATH}/${this.#id}`)]) : this.#loadPage([], undefined));
+    if (this.#id) return this.#show([await this.api.get<StaffReferral>(`${PATH}/${this.#id}`)]);
+    this.#defaultList = "received";
+    await this.#loadPage([], undefined);
+    if (this.path.join("") || this.#referrals.length > 0) return;
+    // A doctor who has only sent referrals would otherwise read that there are none.
+    this.#defaultList = "sent";
+    await this.#loadPage([], undefined);
+    if (this.#referrals.length === 0) this.#defaultList = "received";
   }
 
   async #loadPage(earlier: StaffReferral[], cursor: string | undefined): Promise<void> {

@@ -55,10 +55,10 @@ export const letterField = (label: string, optional = false): Field => ({ name: 
 /** Lets the author choose the letter's categories, as for a note. */
 export const letterCategories = (shift: Shift, text: string): TemplateResult => html`<cs-note-categories .fhir=${shift.fhir} .text=${text}></cs-note-categories>`;
 
-export function letterOf(shift: Shift, kind: keyof typeof LETTER_TYPES, subject: object, request: object, text: string): Resource {
+export function letterOf(shift: Shift, kind: keyof typeof LETTER_TYPES, subject: object, request: object, text: string, title?: string): Resource {
   return {
     resourceType: "DocumentReference", identifier: newIdentifier(), status: "current", docStatus: "final",
-    type: { coding: [{ system: "http://loinc.org", ...LETTER_TYPES[kind] }] }, subject, date: new Date().toISOString(), author: [authorOf(shift)],
+    type: { coding: [{ system: "http://loinc.org", ...LETTER_TYPES[kind] }], text: title }, subject, date: new Date().toISOString(), author: [authorOf(shift)],
     content: [{ attachment: { contentType: "text/plain; charset=utf-8", data: toBase64(new TextEncoder().encode(text)) } }], context: { related: [request] },
   };
 }
@@ -66,7 +66,7 @@ export function letterOf(shift: Shift, kind: keyof typeof LETTER_TYPES, subject:
 export function taskOf(status: string, patient: object, request: object, owner: object): Resource {
   return {
     resourceType: "Task", identifier: newIdentifier(), status, intent: "order", basedOn: [request], focus: request, for: patient, owner,
-    code: { coding: [{ system: "http://hl7.org/fhir/CodeSystem/task-code", code: "fulfill" }] }, authoredOn: new Date().toISOString(),
+    code: { coding: [{ system: "http://hl7.org/fhir/CodeSystem/task-code", code: "fulfill" }], text: t("referral.task") }, authoredOn: new Date().toISOString(),
   };
 }
 
