@@ -25,6 +25,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import open_cluster
+from tests.portal.admission_path import AdmissionPath
 from tests.portal.at_work import endpoint_with
 from tests.portal.chart_header import check_header
 from tests.portal.demo import reopen, wait_for_login
@@ -55,6 +56,7 @@ FIRST_SCREENS = {
     "patient": ("home", ".name-of"),
     "parent": ("family", ".family-relations li:has-text('Arjun Raman')"),
     "doctor": ("patients", ".people li"),
+    "specialist": ("referrals", "cs-referrals .tabs"),
     "receptionist": ("reception", "cs-patient-picker"),
     "second-receptionist": ("recoveries", "cs-worklist"),
     "pharmacist": ("fill", ".rows li"),
@@ -388,6 +390,13 @@ async def test_the_roles_page_rejects_other_host_names(address: str) -> None:
                 assert response.status == status
 
 
+async def test_only_the_roles_page_can_admit_the_patient(address: str) -> None:
+    async with aiohttp.ClientSession() as http:
+        for headers in ({}, {"Origin": "https://demo.example"}):
+            async with http.post(f"{address}admission", headers=headers) as response:
+                assert response.status == 403
+
+
 async def test_a_new_demo_user_sees_who_read_their_records(visitor: Visitor, address: str) -> None:
     page = visitor.page
     await open_roles_page(visitor, address)
@@ -421,6 +430,15 @@ async def test_a_new_demo_user_sees_who_read_their_records(visitor: Visitor, add
     await visitor.loaded()
     await page.get_by_role("button", name="Lock", exact=True).click()
     await page.get_by_role("button", name="Continue as Ada").wait_for()
+
+
+async def test_hl7_messages_alert_the_family_doctor_who_refers_and_gets_the_reply(
+    visitor: Visitor, address: str, folder: Path
+) -> None:
+    """This test leaves Ada in hospital and with two consents, so it follows the others that read her chart."""
+    await visitor.save_data()
+    await wait_for_sample_data(address)
+    await AdmissionPath(visitor, address, lambda: wait_level(folder)).follow()
 
 
 async def test_a_restarted_demo_offers_the_same_roles(

@@ -106,7 +106,7 @@ def save(page: Page, name: str, *selectors: str) -> None:
 
 
 def take_screenshots(program: str, address: str) -> None:
-    """Follow the guided path far enough that the doctor reads the whole chart, and the access log shows it."""
+    """Follow the guided path until the doctor has read the chart and has a critical result in the inbox."""
     links = wait_for_links(address)
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=program) as browser:
         save(open_page(browser, address, LAPTOP), "roles", "[data-step] a")
@@ -125,6 +125,14 @@ def take_screenshots(program: str, address: str) -> None:
         save(chart, "chart", "[data-section=tests] canvas")
 
         save(open_page(browser, links["log"], LAPTOP), "access-log", "main li:has-text('Dr. Lee')")
+
+        roles = open_page(browser, address, LAPTOP)
+        roles.get_by_role("button", name="Send the messages").click()
+        roles.get_by_text("St. Anna has recorded the admission").wait_for()
+        roles.close()
+        today = open_page(browser, links["acknowledge"], LAPTOP)
+        items = ".work-items > li"
+        save(today, "today", f"{items}:has-text('6.9 mmol/L')", f"{items}:has-text('Acute kidney injury')")
 
 
 def main() -> None:

@@ -34,7 +34,7 @@ const POLL_INTERVAL_MS = 1000;
 /** The applications whose roles form each group, in the page's order. The roles of any other application come last. */
 const GROUPS: Record<string, string[]> = {
   patients: [],
-  care: ["", "messages", "devices", "vaccination", "recovery"],
+  care: ["", "referrals", "messages", "devices", "vaccination", "recovery"],
   pharmacy: ["prescription", "supply"],
   billing: ["claims", "agreements"],
   research: ["trials", "datasets", "questions"],

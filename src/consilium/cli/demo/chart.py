@@ -18,6 +18,7 @@ FAMILY: Final = "Lindqvist"
 BORN: Final = date(1968, 4, 12)
 GENDER: Final = "female"
 ALLERGY: Final = "Allergy to penicillin"
+ST_ANNA_NUMBER: Final = {"system": "https://st-anna.example/medical-record-number", "value": "772041"}
 RIVERSIDE_NUMBER: Final = {"system": "https://hospital.example/medical-record-number", "value": "4100201"}
 
 BLOOD_TESTS: Final = (
@@ -31,8 +32,7 @@ WEIGHT: Final = Measure("29463-7", "Body weight", "kg")
 
 def at_st_anna(today: date) -> bytes:
     """Return St. Anna's records as a FHIR transaction bundle."""
-    number = {"system": "https://st-anna.example/medical-record-number", "value": "772041"}
-    chart = ChartBuilder("St. Anna", "Demir", _patient(number), today)
+    chart = ChartBuilder("St. Anna", "Demir", _patient(ST_ANNA_NUMBER), today)
     chart.visit(2210, "Allergic reaction to an antibiotic", is_emergency=True)
     chart.allergy("91936005", ALLERGY, "Anaphylaxis")
     chart.visit(730, "Diabetes clinic")

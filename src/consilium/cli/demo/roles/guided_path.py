@@ -1,4 +1,4 @@
-"""The guided path on the roles page: consent, read, prescribe, dispense, see the log, and verify a receipt."""
+"""The guided path on the roles page, which leads through a prescription, and then an admission and a referral."""
 
 from __future__ import annotations
 
@@ -25,8 +25,13 @@ ACTIONS: Final = (
     Action("dispense", "patient", "medicines"),
     Action("dispense", "pharmacist", "fill"),
     Action("log", "patient", "access"),
+    Action("acknowledge", "doctor", "patients"),
+    Action("refer", "doctor", "chart/{patient}"),
+    Action("permit", "patient", "my-referrals"),
+    Action("answer", "specialist", "referrals"),
+    Action("reply", "doctor", "patients"),
 )
-"""The last step, the receipt, needs no login. The steps' texts are in `web/portal/demo/texts`."""
+"""The receipt and the admission need no login. The steps' texts are in `web/portal/demo/texts`."""
 
 
 async def latest_receipt(node: NodeFolder, patient: bytes) -> bytes | None:

@@ -20,8 +20,9 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 from msgspec.structs import replace
 
+from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.demo_folder import is_demo
-from consilium.cli.demo.roles import guided_path
+from consilium.cli.demo.roles import admission, guided_path
 from consilium.cli.demo.roles.state import PEOPLE, DemoState, RoleState
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
@@ -32,6 +33,7 @@ from consilium.testkit.cluster.folder import NodeFolder, open_cluster
 PATIENT_ROLE: Final = "patient"
 PARENT_ROLE: Final = "parent"
 RECEIPT_PATH: Final = "/decision.receipt"
+ADMISSION_PATH: Final = "/admission"
 FILES: Final = {"/": "demo.html", "/demo.js": "demo.js", "/style.css": "style.css", "/icon.svg": "icon.svg"}
 
 
@@ -131,11 +133,28 @@ async def serve_page(folder: Path, state: DemoState) -> AsyncIterator[str]:
             return web.Response(status=404, text="Nobody has asked for the patient's records yet.\n")
         return web.Response(body=receipt, content_type="application/octet-stream")
 
+    admission_lock = asyncio.Lock()
+
+    async def admit(request: web.Request) -> web.StreamResponse:
+        if request.headers.get("Origin") != f"http://{request.host}":
+            return web.Response(status=403, text="Only the demo's own page can send the messages.\n")
+        patient = state.roles.get(PATIENT_ROLE)
+        if patient is None or not patient.root or admission_lock.locked():
+            return web.Response(status=409, text="The demo is busy. Try again in a moment.\n")
+        async with admission_lock:
+            node = (await asyncio.to_thread(open_cluster, folder))[DemoSite.UNIVERSITY]
+            try:
+                await admission.admit(node, Wallet.of_root(patient.root).identity)
+            except Refused as refusal:
+                return web.Response(status=503, text=f"{refusal}\n")
+        return web.Response(status=204)
+
     application = web.Application(middlewares=[_local_only])
     application.add_routes(
         [
             web.get("/roles.json", serve_roles),
             web.get(RECEIPT_PATH, serve_receipt),
+            web.post(ADMISSION_PATH, admit),
             *(web.get(path, serve_file) for path in FILES),
         ]
     )
