@@ -28,7 +28,7 @@ from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
-from consilium.ingest.payloads import Prepared
+from consilium.ingest.payloads import Prepared, labelled_as_repair
 from consilium.ingest.revisions import RevisionResolver
 
 if TYPE_CHECKING:  # An import without a journal does not load the database layer.
@@ -116,12 +116,16 @@ class ImportDriver:
         return ImportOutcome(import_result, changes, linked_count, linked_late)
 
     async def write(self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None) -> None:
-        """Record changes that the caller has already compared with the chart. Nothing is erased.
+        """Record a repair, whose changes the caller has already compared with the chart. Nothing is erased.
 
         Raises:
             Refused: `database.*` or a ledger error.
         """
         await self._revisions.resolve(patient, changes, class_map, None)
+        changes.payloads = [
+            labelled_as_repair(payload, fingerprint.record)
+            for payload, fingerprint in zip(changes.payloads, changes.fingerprints, strict=True)
+        ]
         if self._journal:
             await self._journal.note_care(patient, changes)
         if changes.payloads:

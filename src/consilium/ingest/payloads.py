@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
+
+import msgspec
 
 from consilium.client.crypto.envelope import (
     FULL_URL_CHARS_MAX,
@@ -27,6 +30,7 @@ from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
 
+REPAIR_LABEL_PREFIX: Final = "repair-"
 FHIR_JSON: Final = "application/fhir+json"
 _RELATED: Final = ("encounter", "context", "partOf", "basedOn", "hasMember", "derivedFrom", "result", "focus")
 
@@ -148,6 +152,20 @@ def header_of(
         or len(labels) > LABELS_MAX
         or max(len(authors), len(related_references)) > REFERENCES_MAX,
     )
+
+
+def repair_label(record_id: bytes) -> str:
+    """Return the header label of a record that a repair has written.
+
+    It has part of the record's id, so that it does not apply to a later version that copies the header.
+    """
+    return f"{REPAIR_LABEL_PREFIX}{record_id.hex()}"[:LABEL_CHARS_MAX]
+
+
+def labelled_as_repair(payload: Payload, record_id: bytes) -> Payload:
+    """Return a payload whose header tells followers that it is no news, unless the header has no room for that."""
+    labels = (*payload.header.labels, repair_label(record_id))[:LABELS_MAX]
+    return dataclasses.replace(payload, header=msgspec.structs.replace(payload.header, labels=labels))
 
 
 def _tags(references: Sequence[str]) -> tuple[bytes, ...]:

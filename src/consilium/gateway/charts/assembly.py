@@ -95,6 +95,7 @@ class ChartRecord:
     first. URN references are resolved within these bundles.
     """
     categories: frozenset[int] | None = None
+    is_repair: bool = False
 
 
 @dataclass(slots=True)
@@ -337,6 +338,7 @@ def _entry(part: _Part, chain_id: bytes, patient: bytes, reference_map: _Referen
         deleted=DELETED in _reserved_items(author_meta, "tag", "system", DELETED["system"]),
         patient=patient,
         categories=record.categories,
+        is_repair=record.is_repair,
     )
 
 

@@ -33,6 +33,7 @@ class Entry:
         is_patient_supplied: Whether the patient or a representative added the record.
         categories: The record's sensitivity categories, or None if they are unknown. They are known only for
             a reader whom roles limit, and not for a queued write.
+        is_repair: Whether `records repair` wrote this version, and not the source system.
     """
 
     type: str
@@ -50,6 +51,7 @@ class Entry:
     patient: bytes = b""
     is_patient_supplied: bool = False
     categories: frozenset[int] | None = None
+    is_repair: bool = False
 
 
 @dataclass(slots=True, eq=False)

@@ -49,6 +49,7 @@ from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
+from consilium.ingest.payloads import repair_label
 from consilium.ledger.errors import Refused
 
 PARSED_FACTOR: Final = 10
@@ -727,6 +728,7 @@ def _chart_records(
                 version_number=len(versions),
                 is_current=opened_record.record in current_ids,
                 notice=opened_record.notice,
+                is_repair=repair_label(opened_record.record) in header.labels,
                 is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
                 categories=record_categories(

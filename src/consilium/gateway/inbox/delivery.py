@@ -44,11 +44,15 @@ class Audience(NamedTuple):
 
 
 class NewRecord(NamedTuple):
-    """The current version of a new record. `baseline` is the version before the new ones, if there is one."""
+    """The current version of a new record. `baseline` is the version before the new ones, if there is one.
+
+    `new_count` says how many of its versions are new.
+    """
 
     line: RecordLine
     baseline: bytes | None
     versions: frozenset[bytes]
+    new_count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +187,8 @@ class Delivery:
             new_part = self._successor(item.kind, part) if part.record in self._reading.successors else part
             if new_part is None or (item.state == "waiting" and new_part.change == "withdrawn"):
                 continue
-            is_news |= (new_part.digest, new_part.change == "outdated") != (
+            is_repair = self._is_repaired(part)
+            is_news |= not is_repair and (new_part.digest, new_part.change == "outdated") != (
                 part.digest,
                 part.change == "outdated",
             )
@@ -191,6 +196,13 @@ class Delivery:
             parts_by_record.setdefault(new_part.record, new_part)
         if (new_parts := tuple(parts_by_record.values())) != item.parts:
             self._put(replace(inbox.reopened(item, self._now_ms) if is_news else item, parts=new_parts))
+
+    def _is_repaired(self, part: Part) -> bool:
+        """Return whether a repair is all that has happened to a part's record."""
+        successor = self._reading.entries.get(self._reading.successors.get(part.record) or b"")
+        return bool(
+            successor and successor.is_repair and self._reading.lines[part.record].later == successor.record
+        )
 
     def _successor(self, kind: Kind, part: Part) -> Part | None:
         """Return what a part says after its record has changed, or None if it must vanish without a trace."""
@@ -251,7 +263,7 @@ class Delivery:
             for new, _, _, time_ms in candidates
             if new.baseline is None and 0 < time_ms < new.line.anchored_ms - NEWS_MS_MAX
         }
-        # A repair may withdraw a resource and write the same content as another one.
+        # A sender may withdraw a resource and write the same content as another one.
         earlier_digests = {
             part.digest for new in reading.news for part in reading.notices_of(new.baseline).values()
         }
@@ -268,7 +280,9 @@ class Delivery:
             earlier_part = reading.notices_of(new.baseline).get(kind)
             # A reclassification can make a record readable whose earlier version was not.
             is_released = new.baseline is not None and new.baseline not in reading.entries
-            if part.digest in earlier_digests or entry.is_patient_supplied:
+            if entry.is_patient_supplied or (entry.is_repair and new.new_count == 1):
+                continue
+            if part.digest in earlier_digests:
                 continue
             if order is not None or (not is_old and not is_released and self._is_wanted(new, kind, part)):
                 is_correction = earlier_part is not None and entry.type == "Observation"

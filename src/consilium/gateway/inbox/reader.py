@@ -93,7 +93,7 @@ def new_records(lines: Mapping[bytes, RecordLine], record_ids: Collection[bytes]
             versions.append(earlier_ids[versions[-1]])
         first_new = max(index for index, version in enumerate(versions) if version in record_ids)
         older_ids = (version for version in versions[first_new + 1 :] if not lines[version].is_placeholder)
-        news.append(NewRecord(lines[current_id], next(older_ids, None), frozenset(versions)))
+        news.append(NewRecord(lines[current_id], next(older_ids, None), frozenset(versions), first_new + 1))
     return news
 
 

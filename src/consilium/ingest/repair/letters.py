@@ -29,6 +29,7 @@ from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import OwnRecord
 from consilium.ingest.matching.record_index import RecordIndex, last_record
+from consilium.ingest.payloads import REPAIR_LABEL_PREFIX
 from consilium.ingest.repair.originals import read_versions
 from consilium.ingest.revisions import categories_of
 from consilium.ingest.validation.bundle import Bundle, Entry, PatientKey
@@ -149,7 +150,8 @@ def _may_reclassify(
     record: OwnRecord, line: RecordLine, before: Classified, after: Classified, class_map: ClassMap | None
 ) -> bool:
     is_free_text = any(reason.rule == "free-text" for reason in before.reasons)
-    if not is_free_text or RESTRICTED in after.classes or set(record.header.labels) - {"R", SCREENED_LABEL}:
+    labels = {label for label in record.header.labels if not label.startswith(REPAIR_LABEL_PREFIX)}
+    if not is_free_text or RESTRICTED in after.classes or labels - {"R", SCREENED_LABEL}:
         return False
     if class_map is None:  # Without the patient's keys, a sensitive letter stays under all categories.
         return after.classes == (GENERAL,) and before.classes == (RESTRICTED,)

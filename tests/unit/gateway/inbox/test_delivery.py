@@ -92,7 +92,7 @@ class Practice(NoticeReader):
         with self.database.write() as transaction:
             return work(transaction, *arguments)
 
-    def anchor(self, *resources, author=HOSPITAL, compartment=GENERAL, replaces=None, deleted=False):
+    def anchor(self, *resources, author=HOSPITAL, compartment=GENERAL, replaces=None, **entry_fields):
         """Add a bundle and queue its check. Return the id of its first record."""
         bundle = (len(self.lines) + 1).to_bytes(16, "big")
         for position, resource in enumerate(resources):
@@ -102,7 +102,7 @@ class Practice(NoticeReader):
             )
             kind = resource["resourceType"]
             self.entries[record_id] = Entry(
-                kind, record_id.hex(), "1", resource, b"", record_id, author, self.now_ms, deleted=deleted
+                kind, record_id.hex(), "1", resource, b"", record_id, author, self.now_ms, **entry_fields
             )
             if author == PRACTICE and '"HH"' in json.dumps(resource):
                 self.do(inbox.queue_check, inbox.Check(ADA, record_id.hex(), self.now_ms, record=record_id))
@@ -404,3 +404,23 @@ async def test_the_senders_own_letter_is_no_answer(practice, reason, performers,
     await practice.receive(letter(NOW, "11488-4", identifier=ORDER_NUMBER), author=author)
     await practice.wait(DAY_MS)
     assert practice.kinds(MOSS) == [kind]
+
+
+async def test_a_repair_changes_an_item_without_opening_it_and_adds_none(practice):
+    converted = await practice.receive(result(NOW, 4))
+    practice.acknowledge()
+    repaired = await practice.receive(result(NOW, 4.5), result(NOW, 5), replaces=converted, is_repair=True)
+    (item,) = practice.do(inbox.of_patient, ADA)
+    assert (item.state, [part.value for part in item.parts]) == ("done", ["4.5 mmol/L"])
+    await practice.receive(result(NOW, 4.6, status="corrected"), replaces=repaired)
+    assert practice.kinds() == ["result"]
+
+
+async def test_a_repair_hides_no_version_that_has_not_been_checked(practice):
+    first = practice.anchor(result(NOW, 7, "HH"))
+    repaired = await practice.receive(result(NOW, 7.1, "HH"), replaces=first, is_repair=True)
+    assert practice.kinds() == ["result!"]
+    practice.acknowledge()
+    corrected = practice.anchor(result(NOW, 8, "HH"), replaces=repaired)
+    await practice.receive(result(NOW, 8.1, "HH"), replaces=corrected, is_repair=True)
+    assert practice.kinds() == ["result!"]
