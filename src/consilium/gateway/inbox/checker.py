@@ -66,7 +66,8 @@ class Checker:
                         running[check.patient] = bool(check.attempts)
                         group.create_task(self._run_checks(check.patient))
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(self._has_work.wait(), POLL_INTERVAL_S)
+                    async with asyncio.timeout(POLL_INTERVAL_S):
+                        await self._has_work.wait()
                 return Pause(0)
 
             await upkeep(POLL_INTERVAL_S, start_due)

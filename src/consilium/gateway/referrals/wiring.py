@@ -61,7 +61,8 @@ class Referrals:
         await self._collector.take_notices()
         if not await self._refresher.run():
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._has_work.wait(), POLL_INTERVAL_S)
+                async with asyncio.timeout(POLL_INTERVAL_S):
+                    await self._has_work.wait()
         return Pause(0)
 
     async def _deliver(self) -> None:
