@@ -154,8 +154,6 @@ class Delivery:
         known_digests = {part.digest for _, part in known_parts if part.time_ms}
         new_notices = sorted(self._new_notices(), key=lambda notice: notice[1] not in STAY_KINDS)
         for new, kind, part, order in new_notices:
-            if order is not None:
-                self._note_answer(order, self._reading.entries[part.record])
             is_known = part.digest in known_digests or any(
                 (kind, version) in known_records for version in new.versions
             )
@@ -252,9 +250,15 @@ class Delivery:
     # --- new records ---
 
     def _new_notices(self) -> Iterator[tuple[NewRecord, Kind, Part, Follower | None]]:
+        """Yield the notices that are news, and end the wait of the orders that they answer."""
         reading = self._reading
         candidates = [
-            (new, kind, part, notices.clinical_time_ms(reading.entries[part.record], kind, part))
+            (
+                new,
+                kind,
+                part,
+                notices.clinical_time_ms(reading.answering(reading.entries[part.record]), kind, part),
+            )
             for new in reading.news
             for kind, part in self._notices[new.line.record].items()
         ]
@@ -280,9 +284,12 @@ class Delivery:
             earlier_part = reading.notices_of(new.baseline).get(kind)
             # A reclassification can make a record readable whose earlier version was not.
             is_released = new.baseline is not None and new.baseline not in reading.entries
-            if entry.is_patient_supplied or (entry.is_repair and new.new_count == 1):
+            if entry.is_patient_supplied:
                 continue
-            if part.digest in earlier_digests:
+            # A preliminary result that becomes final answers its order, although it says nothing new.
+            if order is not None:
+                self._note_answer(order, entry)
+            if part.digest in earlier_digests or (entry.is_repair and new.new_count == 1):
                 continue
             if order is not None or (not is_old and not is_released and self._is_wanted(new, kind, part)):
                 is_correction = earlier_part is not None and entry.type == "Observation"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -100,11 +100,11 @@ def is_discharge_summary(resource: Resource) -> bool:
     return not _DISCHARGE_SUMMARIES.isdisjoint(code(resource.get("type") or []))
 
 
-def clinical_time_ms(entry: Entry, kind: Kind, part: Part) -> int:
-    """Return the time by which a notice's age is judged, or 0 if the record states none."""
+def clinical_time_ms(entries: Sequence[Entry], kind: Kind, part: Part) -> int:
+    """Return the time by which a notice's age is judged, or 0. `entries` are its record and that record's reports."""
     if kind in ("discharge", "emergency-visit"):
         return part.end_ms or part.time_ms
-    issued_ms = _start_ms(entry.resource.get("issued"))
+    issued_ms = next(filter(None, (_start_ms(entry.resource.get("issued")) for entry in entries)), 0)
     return issued_ms if 0 < issued_ms - part.time_ms <= ANALYSIS_MS_MAX else part.time_ms
 
 
