@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -314,7 +314,20 @@ class Delivery:
             return new.line.author != self._reading.institution and resource.get("status") == "active"
         if kind == "admission" and "discharge" in self._notices[part.record]:
             return False
-        return part.is_critical or not (is_own_entry or notices.is_bedside_measurement(resource))
+        return part.is_critical or not (
+            is_own_entry or notices.is_bedside_measurement(resource) or self._only_lists_critical(resource)
+        )
+
+    def _only_lists_critical(self, report: dict[str, Any]) -> bool:
+        """Return whether a report says nothing beyond its critical results, which have an item of their own."""
+        if any(report.get(name) for name in ("conclusion", "conclusionCode", "presentedForm", "media")):
+            return False
+        references = {text(link.get("reference")) for link in parts(report.get("result"))}
+        return bool(references) and references <= {
+            f"Observation/{self._reading.entries[record].id}"
+            for record, by_kind in self._notices.items()
+            if any(part.is_critical for part in by_kind.values())
+        }
 
     def _is_ordered_here(self, part: Part) -> bool:
         """Return whether a result names an order of this institution that nobody follows any longer."""

@@ -111,9 +111,14 @@ async def test_a_cancelled_discharge_and_a_cancelled_admission_change_their_item
 async def test_a_culture_is_as_new_as_its_report(practice, author):
     collected = NOW - timedelta(days=10)
     report = report_of(practice, effectiveDateTime=collected.isoformat(), issued=NOW.isoformat())
-    await practice.receive(result(collected, 1, "HH"), report, author=author)
+    await practice.receive(result(collected, 1, "HH"), report | {"conclusion": "Growth"}, author=author)
     assert practice.kinds() == ["result", "result!"]
     assert practice.items()[0].is_responsible == (author == PRACTICE)
+
+
+async def test_a_report_that_only_lists_a_critical_result_gives_no_second_item(practice):
+    await practice.receive(result(NOW, 6.9, "HH"), report_of(practice, effectiveDateTime=NOW.isoformat()))
+    assert practice.kinds() == ["result!"]
 
 
 async def test_a_critical_result_without_a_time_is_news_beside_an_old_result(practice):
