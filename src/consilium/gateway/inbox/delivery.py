@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -318,7 +318,7 @@ class Delivery:
             is_own_entry or notices.is_bedside_measurement(resource) or self._only_lists_critical(resource)
         )
 
-    def _only_lists_critical(self, report: dict[str, Any]) -> bool:
+    def _only_lists_critical(self, report: notices.Resource) -> bool:
         """Return whether a report says nothing beyond its critical results, which have an item of their own."""
         if any(report.get(name) for name in ("conclusion", "conclusionCode", "presentedForm", "media")):
             return False
