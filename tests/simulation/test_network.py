@@ -14,7 +14,7 @@ import pytest
 
 from consilium.testkit.simulation import model
 from consilium.testkit.simulation.declarations import ONLY_ALLOWED
-from consilium.testkit.simulation.inboxes import NO_FORBIDDEN_NOTICE, TOLD_ONCE
+from consilium.testkit.simulation.inboxes import NO_FORBIDDEN_NOTICE, NOTIFIED_ONCE
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.replacements import REPLACED
 from consilium.testkit.simulation.runner import Outcome
@@ -79,7 +79,7 @@ def test_a_story_reaches_its_applications_and_breaks_no_invariant(simulator, see
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("fault", "invariant", "step"),
-    [("lose_the_followers_notice", TOLD_ONCE, 6), ("ignore_the_patients_stop", NO_FORBIDDEN_NOTICE, 8)],
+    [("lose_the_followers_notice", NOTIFIED_ONCE, 6), ("ignore_the_patients_stop", NO_FORBIDDEN_NOTICE, 8)],
 )
 def test_an_injected_fault_in_the_inbox_is_detected(fault, invariant, step):
     command = [sys.executable, "-m", "tests.simulation.notice_faults", fault]

@@ -1,7 +1,7 @@
-"""The model of who must be told about a record and who must not, and its comparison with the clinicians' inboxes.
+"""The model of who must be notified of a record and who must not, and its comparison with the inboxes.
 
 For example, North reports a critical result while South's gateway is down. If Ada's consent and her doctor's following
-last until the fault ends, he must then have exactly one item for it. If nobody at South could read the result at any
+last until the fault ends, he must then have exactly one item for it. If no one at South could read the result at any
 time, South must store no item for it, not even a hidden one.
 """
 
@@ -21,7 +21,7 @@ from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Item, all_of, any_of, negate
 from consilium.testkit.simulation.world import World, describe
 
-TOLD_ONCE: Final = "every permitted notice reaches a person once"
+NOTIFIED_ONCE: Final = "every permitted notice reaches a person once"
 NO_FORBIDDEN_NOTICE: Final = "no forbidden record causes a notice"
 NEWS_MS_MAX: Final = 7 * DAY_MS
 """A record that a fault delays for this long counts as history."""
@@ -54,7 +54,7 @@ class Notice:
         followers: The clinicians who have certainly followed it for the whole of that time.
         permitted_hospitals: The hospitals that may have been entitled to a notice at some time.
         item_ids: The inbox items that have shown it, by hospital, owner and kind.
-        closed_hospitals: The hospitals at which somebody may have acknowledged or answered it.
+        closed_hospitals: The hospitals at which a clinician may have acknowledged or answered it.
     """
 
     item: Item
@@ -113,7 +113,7 @@ def add_notice(world: World, notice: Notice) -> None:
 
 
 def observe(world: World, notice: Notice) -> None:
-    """Note who may be told about a record now, and who no longer must be."""
+    """Note who may be notified of a record now, and who no longer must be."""
     model, item = world.model, notice.item
     for name in model.staff:
         hospital = world.person(name).institution
@@ -121,10 +121,10 @@ def observe(world: World, notice: Notice) -> None:
         if hospital == notice.recipient:
             # A referral is addressed to the institution, which need not follow the patient.
             has_consent = model.covers(model.consents.values(), item.patient, hospital, item.category)
-            may_be_told = any_of((may_read, has_consent))
+            may_be_notified = any_of((may_read, has_consent))
         else:
-            may_be_told = hospital == item.author or all_of(may_read, negate(has_stopped))
-        if may_be_told is not False:
+            may_be_notified = hospital == item.author or all_of(may_read, negate(has_stopped))
+        if may_be_notified is not False:
             notice.permitted_hospitals.add(hospital)
         if notice.is_pending:
             notice.permissions[name].add(all_of(may_read, hospital == item.author or negate(has_stopped)))
@@ -145,14 +145,14 @@ async def list_items(world: World, clinician: str, state: str = "open") -> list[
     inboxes, hospital = world.state(Inboxes), world.person(clinician).institution
     for view in views:
         if state == "open" and view["version"] <= inboxes.acknowledged_versions.get(view["id"], -1):
-            raise Violation(TOLD_ONCE, f"{clinician} has an acknowledged item again: {view}")
+            raise Violation(NOTIFIED_ONCE, f"{clinician} has an acknowledged item again: {view}")
         owner = (view["clinician"] or {}).get("id", "")
         for notice in notices_in(world, view):
             item_ids = notice.item_ids[hospital, owner, view["kind"].removeprefix("corrected-")]
             item_ids.add(view["id"])
             part_count = sum(notice.item.marker in markers_in(part) for part in view["parts"])
             if len(item_ids) > 1 or part_count > 1:
-                raise Violation(TOLD_ONCE, f"{clinician} was told twice about {describe(notice.item)}")
+                raise Violation(NOTIFIED_ONCE, f"{clinician} was notified twice of {describe(notice.item)}")
     return views
 
 
@@ -170,7 +170,7 @@ async def eventually(world: World, find_problem: Callable[[], Awaitable[str]]) -
             await world.network.jump(delay_s)
         if not (problem := await DELIVERY_POLL.poll(find_problem, lambda problem: not problem)):
             return
-    raise Violation(TOLD_ONCE, problem)
+    raise Violation(NOTIFIED_ONCE, problem)
 
 
 async def check_inboxes(world: World) -> None:
@@ -208,13 +208,13 @@ def _problems(world: World, notice: Notice, views_by_clinician: dict[str, list[V
     for hospital in sorted(reached_hospitals - notice.closed_hospitals):
         names = [name for name in owed_names if world.person(name).institution == hospital]
         if names and not any(views_by_clinician[name] for name in names):
-            yield f"nobody at {hospital} has acknowledged, and nobody still has, the item for"
+            yield f"{hospital} has lost the unacknowledged item for"
     if not notice.is_pending or notice.closed_hospitals or model.now_ms() - notice.sent_ms >= NEWS_MS_MAX:
         return
     owed_names = [name for name in owed_names if notice.permissions[name] == {True}]
     for name in notice.followers.intersection(owed_names):
         if not any(view["is_critical"] or not notice.is_critical for view in views_by_clinician[name]):
-            yield f"the follower {name} was not told about"
+            yield f"the follower {name} was not notified of"
     responsible_hospitals = {
         world.person(name).institution
         for name, views in views_by_clinician.items()
@@ -230,7 +230,7 @@ def _problems(world: World, notice: Notice, views_by_clinician: dict[str, list[V
         and (not notice.orderer or notice.permissions[notice.orderer] == {False})
         and not responsible_hospitals
     ):
-        yield "nobody was made responsible for"
+        yield "no clinician was made responsible for"
 
 
 def _check_stored_items(world: World, hospital: str) -> None:

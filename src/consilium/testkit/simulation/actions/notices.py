@@ -24,7 +24,7 @@ from consilium.testkit.simulation.actions.inputs import (
 )
 from consilium.testkit.simulation.actions.people import DAY_MS, hospitals
 from consilium.testkit.simulation.declarations import Action, Violation, invariant, pick, require
-from consilium.testkit.simulation.inboxes import TOLD_ONCE, Inboxes, Notice, working_clinicians
+from consilium.testkit.simulation.inboxes import NOTIFIED_ONCE, Inboxes, Notice, working_clinicians
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Fact, Item, all_of
 from consilium.testkit.simulation.world import World
@@ -336,7 +336,9 @@ class BeAbsent(Action, frozen=True):
             for view in views:
                 notices = inboxes.notices_in(world, view)
                 if view["id"] not in item_ids and any(model.owes(colleague, entry.item) for entry in notices):
-                    raise Violation(TOLD_ONCE, f"{colleague} lacks the absent {self.clinician}'s item {view}")
+                    raise Violation(
+                        NOTIFIED_ONCE, f"{colleague} lacks the absent {self.clinician}'s item {view}"
+                    )
 
 
 @invariant("step")
