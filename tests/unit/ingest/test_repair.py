@@ -15,6 +15,7 @@ from consilium.ingest.intake import Intake
 from consilium.ingest.matching import deduplication
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.payloads import repair_label
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.readers.hl7v2 import conversion, identity, retractions
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
@@ -87,7 +88,11 @@ async def test_a_repair_shows_and_then_records_the_corrections(sources, route):
     preview = await repair(sources, apply=False)
     assert ("restore", "Penicillin G") in {(change.action, change.name) for change in preview.differences}
     assert await current_facts(sources) == wrong_facts
+    earlier_ids = {line.record for line in await sources.lines()}
     await repair(sources)
+    for line in await sources.lines():
+        header = (await read_own_record(sources.session, line.record)).header
+        assert (repair_label(line.record) in header.labels) == (line.record not in earlier_ids)
     assert await current_facts(sources) == RIGHT_FACTS
     assert (await repair(sources)).differences == []
     # Later messages continue the repaired records.
