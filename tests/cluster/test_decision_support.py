@@ -7,7 +7,6 @@ import socket
 import subprocess
 import time
 import uuid
-from dataclasses import dataclass
 from functools import partial
 from types import SimpleNamespace
 
@@ -30,6 +29,7 @@ from consilium.gateway.core.purpose import PURPOSE_HEADER
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, Caller, gateway_of
 from tests.cluster.emergencies import employ
+from tests.cluster.patient_fixtures import NORTH, SOUTH, Patient
 from tests.conformance import tools
 from tests.unit.formats.decision_support import examples
 from tests.unit.formats.decision_support.examples import allergy, order, phenotype, status, taken
@@ -41,7 +41,7 @@ pytestmark = [
     pytest.mark.extended,
 ]
 
-NORTH, SOUTH, ISSUER_NODE = 0, 1, 2
+ISSUER_NODE = 2
 ISSUER = "https://ehr.example"
 SIGN = "/cds-services/order-sign"
 POOR = phenotype("CYP2C19", "Poor Metabolizer")
@@ -69,55 +69,6 @@ async def south(tmp_path_factory):
         yield SimpleNamespace(
             cluster=cluster, gateway=gateway, doctor=doctor, service=service, key=key, application=application
         )
-
-
-@dataclass
-class Patient:
-    """A patient of North."""
-
-    cluster: LocalCluster
-    wallet: Wallet
-
-    @classmethod
-    async def new(cls, cluster, *resources):
-        patient = cls(cluster, Wallet.create("Ada", "patient"))
-        patient.records = await patient.record(*resources)
-        return patient
-
-    @property
-    def id(self):
-        return self.wallet.identity.hex()
-
-    @property
-    def session(self):
-        return self.cluster.session(NORTH, self.wallet)
-
-    async def record(self, *resources):
-        """Record resources, and return their record ids."""
-        url = f"urn:uuid:{uuid.UUID(self.id)}"
-        entries = [
-            {"fullUrl": url, "resource": {"resourceType": "Patient", "birthDate": "1970", "gender": "male"}}
-        ]
-        for one in resources:
-            subject = "patient" if one["resourceType"] == "AllergyIntolerance" else "subject"
-            entries.append({"fullUrl": uuid.uuid4().urn, "resource": {**one, subject: {"reference": url}}})
-        raw = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
-        saved = [self.wallet]
-        done = await sdk.fhir.import_bundle(
-            self.cluster.session(NORTH), self.wallet, raw, self.cluster.clients, save=saved.append
-        )
-        self.wallet = saved[-1]
-        await self.cluster.wait_level()
-        return done.records[1:]
-
-    async def consent(self, grantee=None, **options):
-        grantee = grantee or self.cluster.session(SOUTH).identity
-        until_ms = self.session.clock_ms + DAY_MS
-        identifier, _ = await sdk.consent.grant(
-            self.session, grantee, ["TREAT"], not_after_ms=until_ms, **options
-        )
-        await self.cluster.wait_level()
-        return identifier
 
 
 def hook(patient, *orders, name="order-sign", **context):

@@ -18,7 +18,7 @@ from consilium.database import (
 from consilium.gateway.inbox.checker import PATIENTS_AT_ONCE, RETRIES_AT_ONCE
 from consilium.gateway.inbox.collector import _is_known
 from tests.unit.gateway.inbox.fixtures import result, stay
-from tests.unit.gateway.inbox.test_delivery import (
+from tests.unit.gateway.inbox.practice import (
     ADA,
     ESCALATION_MS,
     FAMILY_DOCTOR,
