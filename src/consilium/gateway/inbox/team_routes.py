@@ -38,6 +38,14 @@ MEMBERS_MAX: Final = 200
 NAME_CHARS_MAX: Final = 100
 ABSENCE_MS_MAX: Final = 1_100 * DAY_MS
 
+_TYPES_BY_REASON: Final = {
+    "care-plan": "CarePlan",
+    "family-doctor": "Patient",
+    "order": "ServiceRequest",
+    "referral": "ServiceRequest",
+}
+"""The kind of record that each listed reason for following reveals."""
+
 _Id = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
 
 
@@ -153,7 +161,9 @@ class TeamRoutes:
                     "is_registration": follower.name == following.REGISTRATION,
                 }
                 for follower in followers
-                if follower.reason != "received-order" and (shows_sensitive or not follower.is_sensitive)
+                if follower.reason in _TYPES_BY_REASON
+                and roles_allow(requester, _TYPES_BY_REASON[follower.reason], is_sensitive=False)
+                and (shows_sensitive or not follower.is_sensitive)
             ]
             return {"followers": views, "stopped_ms": stopped_ms}
 
