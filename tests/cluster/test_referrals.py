@@ -1,5 +1,6 @@
 """Two EHRs refer a patient and order a test through FHIR alone, in strict mode and with the default consent."""
 
+import asyncio
 import base64
 import json
 import secrets
@@ -14,6 +15,7 @@ from consilium.contracts.access import accounting
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.records.records import RECORDS
 from consilium.database import inbox, member_notices, open_database, referrals
+from consilium.gateway.inbox.receipts import ACKNOWLEDGED
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.testkit.local_cluster import LocalCluster
@@ -277,6 +279,16 @@ async def test_a_referral_and_an_order_go_from_one_ehr_to_another_and_back(reser
                 return [item["is_responsible"] for item in items if item["is_critical"]]
 
             await eventually(is_told, [True])
+            critical = (await lee.get("/staff/inbox")).json["items"][0]
+            await lee.post(f"/staff/inbox/{critical['id']}/acknowledgement", {"version": critical["version"]})
+
+            def senders_of_receipts():
+                with database_of(PRACTICE) as database, database.read() as transaction:
+                    return [
+                        notice.member for notice in member_notices.received(transaction, (ACKNOWLEDGED,), 9)
+                    ]
+
+            await eventually(lambda: asyncio.to_thread(senders_of_receipts), [sender_id])
             await expect_inbox(moss, ("referral", "", "withdrawn"))
 
         async for entry in events_of(cluster.clients[HOSPITAL], (accounting.DECIDED.name,), account):

@@ -8,12 +8,14 @@ from typing import Any, Final
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from consilium.database import Database, DatabaseTransaction, inbox, member_notices
+from consilium.database import Database, DatabaseTransaction, inbox
 from consilium.database.inbox import ALL_CLINICIANS, ITEMS, Item
-from consilium.gateway.inbox.delivery import receipt_for
+from consilium.gateway.inbox import receipts
 from consilium.gateway.inbox.roster import Roster
 
 BATCH_ITEMS: Final = 200
+ORDERER_ESCALATIONS: Final = 3
+"""The writer of a critical result waits while the orderer's clinician, team and other clinicians each have a turn."""
 
 
 class Deadlines:
@@ -49,8 +51,12 @@ class Deadlines:
         with self._database.write() as transaction:
             if inbox.find(transaction, item.patient, item.name) != item:
                 return
-            if item.state == "done" or (item.state == "waiting" and _take_receipts(transaction, item)):
+            is_stored = item.state == "waiting" and receipts.take(transaction, receipts.STORED, item)
+            is_seen = item.state == "waiting" and receipts.take(transaction, receipts.ACKNOWLEDGED, item)
+            if item.state == "done" or is_seen:
                 item = replace(item, parts=())
+            elif is_stored:
+                item = replace(item, due_ms=now_ms + ORDERER_ESCALATIONS * self._escalation_ms)
             elif item.state == "waiting":
                 item = replace(item, state="open", due_ms=None, changed_ms=now_ms)
             elif item.clinician and not item.is_with_team:
@@ -101,12 +107,6 @@ class Deadlines:
 
         while await self._database.query(matching, 1):
             await self._database.run(change_some)
-
-
-def _take_receipts(transaction: DatabaseTransaction, item: Item) -> bool:
-    """Return whether the orderer has confirmed that its inbox has all of an item's results, and delete the receipts."""
-    receipts = [receipt_for(item.orderer, item.patient, part) for part in item.parts]
-    return bool(item.orderer) and all(member_notices.finish(transaction, receipt) for receipt in receipts)
 
 
 def _distinct(transaction: DatabaseTransaction, column: sa.Column[Any]) -> set[Any]:

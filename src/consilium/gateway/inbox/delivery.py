@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.database import DatabaseTransaction, following, inbox, member_notices
+from consilium.database import DatabaseTransaction, following, inbox
 from consilium.database.care_relationships import OPEN_DAYS_MAX
 from consilium.database.following import Follower
 from consilium.database.inbox import Item, Kind, Part
@@ -24,7 +24,7 @@ from consilium.formats.fhir.patient_details import name_of
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.charts.chart import Entry
-from consilium.gateway.inbox import notices
+from consilium.gateway.inbox import notices, receipts
 from consilium.gateway.inbox.notices import STAY_KINDS
 from consilium.ingest.matching.fingerprints import Stage, stage_of
 from consilium.ingest.matching.following_events import ANSWERED_ORDER_MS, NEWS_MS_MAX
@@ -122,11 +122,6 @@ def named_orders(reading: Reading, entry: Entry) -> Iterator[RecordLine]:
             continue
 
 
-def receipt_for(member: bytes, patient: bytes, part: Part) -> member_notices.Notice:
-    """Return the notice in which an orderer tells the writer that its staff must acknowledge a critical result."""
-    return member_notices.Notice(member, "result-receipt", patient, part.record)
-
-
 class Delivery:
     """The changes that one reading makes to a patient's items, inside a write transaction."""
 
@@ -171,9 +166,11 @@ class Delivery:
         earlier = self._items.get(item.name)
         if item.is_responsible and item.source != self._reading.institution:
             for part in set(item.parts).difference(earlier.parts if earlier else ()):
-                if part.is_critical and part.record in self._reading.entries:
-                    receipt = receipt_for(self._reading.lines[part.record].author, item.patient, part)
-                    member_notices.send(self._transaction, receipt, self._now_ms)
+                if part.record in self._reading.entries:
+                    writer = self._reading.lines[part.record].author
+                    receipts.send(
+                        self._transaction, receipts.STORED, writer, item.patient, part, self._now_ms
+                    )
         self._items[item.name] = item
         self._changed_names.add(item.name)
 

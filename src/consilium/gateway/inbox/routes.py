@@ -25,6 +25,7 @@ from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.inbox import receipts
 from consilium.gateway.inbox.views import ItemView, Named, item_view, position_of_view, work_view
 from consilium.gateway.inbox.visibility import Visibility
 from consilium.gateway.rest.addresses import base_of
@@ -146,7 +147,11 @@ class InboxRoutes:
             item = inbox.find(transaction, shown.patient, shown.name)
             if item is None or not item.version == shown.version == seen_version:
                 raise HttpError("gateway.stale", "the item has changed; read it again", CONFLICT)
-            inbox.close(transaction, item.patient, item.name, self._services.session.clock_ms, reader)
+            now_ms, institution = self._services.session.clock_ms, self._services.session.identity
+            inbox.close(transaction, item.patient, item.name, now_ms, reader)
+            if item.state == "open" and item.is_responsible and item.source not in (b"", institution):
+                for part in item.parts:
+                    receipts.send(transaction, receipts.ACKNOWLEDGED, item.source, item.patient, part, now_ms)
             return inbox.find(transaction, item.patient, item.name) or item
 
     async def _require(self, request: web.Request, requester: FhirRequester) -> _Row:

@@ -9,6 +9,7 @@ from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import following, inbox, member_notices
 from consilium.gateway.inbox.collector import Collector
+from consilium.gateway.inbox.receipts import ACKNOWLEDGED, STORED
 from tests.unit.gateway.inbox.fixtures import admission_resources, letter, result, stay
 from tests.unit.gateway.inbox.practice import (
     ADA,
@@ -191,6 +192,25 @@ async def test_the_writer_steps_in_unless_the_orderer_sends_a_receipt(
         practice.do(member_notices.receive, receipt, NOW_MS)
     await practice.wait(5 * 60_000)
     assert practice.kinds(b"", inbox.ALL_CLINICIANS) == kinds_later
+
+
+@pytest.mark.parametrize(("is_acknowledged", "kinds_at_last"), [(True, []), (False, ["result!"])])
+async def test_the_writer_steps_in_if_nobody_at_the_orderer_acknowledges(
+    practice, is_acknowledged, kinds_at_last
+):
+    practice.do(following.end, ADA, following.REGISTRATION)
+    order_id = await practice.receive({"resourceType": "ServiceRequest"})
+    based_on = [{"reference": f"ServiceRequest/{order_id.hex()}"}]
+    record_id = await practice.receive(result(NOW, 7, "HH", basedOn=based_on), author=PRACTICE)
+    practice.do(member_notices.receive, member_notices.Notice(HOSPITAL, STORED, ADA, record_id), NOW_MS)
+    await practice.wait(5 * 60_000)
+    await practice.wait(3 * ESCALATION_MS - 1)
+    assert practice.kinds(b"", inbox.ALL_CLINICIANS) == []
+    if is_acknowledged:
+        receipt = member_notices.Notice(HOSPITAL, ACKNOWLEDGED, ADA, record_id)
+        practice.do(member_notices.receive, receipt, NOW_MS)
+    await practice.wait(1)
+    assert practice.kinds(b"", inbox.ALL_CLINICIANS) == kinds_at_last
 
 
 @pytest.mark.parametrize("obstacle", [None, "stop", "no clinician", "no order"])
