@@ -96,7 +96,7 @@ MENUS = {
         "Insurers’ payments",
         "Upload",
     ],
-    "operator": ["Votes", "Explorer", "Validators", "Review queue", "Staff and roles"],
+    "operator": ["Votes", "Explorer", "Validators", "Review queue", "Staff and roles", "Merge patients"],
 }
 
 
