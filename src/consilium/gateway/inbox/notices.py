@@ -29,6 +29,7 @@ STAY_KINDS: Final = ("admission", "discharge", "emergency-visit")
 _NO_NEWS_STATUSES: Final = ("planned", "draft", "registered", "cancelled", "revoked", "entered-in-error")
 _BEDSIDE_CATEGORIES: Final = {"vital-signs", "social-history", "survey", "activity", "exam", "therapy"}
 _DISCHARGE_SUMMARIES: Final = {"18842-5", "11490-0", "28655-9", "34105-7"}
+_HEALTH_CARD: Final = "application/smart-health-card"
 _HL7_HEADERS: Final = (b"MSH", b"FHS", b"BHS")
 
 
@@ -148,7 +149,8 @@ def _files(attachments: list[dict[str, Any]]) -> list[object]:
 
 
 def _is_letter(document: Resource) -> bool:
-    """Return False for the copy of an HL7 v2 message, and for a picture that has no coded type."""
-    is_picture = all(text(file.get("contentType")).startswith("image/") for file in _attachments(document))
+    """Return False for the copy of an HL7 v2 message, a health card, and a picture that has no coded type."""
+    media_types = {text(file.get("contentType")) for file in _attachments(document)}
+    is_picture = all(media_type.startswith("image/") for media_type in media_types)
     is_message = original_bytes(document).lstrip(b"\xef\xbb\xbf\x0b\r\n ").startswith(_HL7_HEADERS)
-    return not is_message and not (is_picture and not codes(document.get("type")))
+    return not (is_message or _HEALTH_CARD in media_types or (is_picture and not codes(document.get("type"))))

@@ -330,3 +330,11 @@ async def test_a_repair_hides_no_version_that_has_not_been_checked(practice):
     corrected = practice.anchor(result(NOW, 8, "HH"), replaces=repaired)
     await practice.receive(result(NOW, 8.1, "HH"), replaces=corrected, is_repair=True)
     assert practice.kinds() == ["result!"]
+
+
+async def test_a_generated_health_card_is_no_letter(practice):
+    files = [{"attachment": {"contentType": kind}} for kind in ("image/png", "application/smart-health-card")]
+    await practice.receive(letter(NOW, "11369-6", content=files))
+    assert practice.kinds() == []
+    await practice.receive(letter(NOW, "11369-6"))
+    assert practice.kinds() == ["letter"]
