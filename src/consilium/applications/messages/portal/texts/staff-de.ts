@@ -1,6 +1,6 @@
 export default {
   "inbox.nav": "Posteingang",
-  "inbox.title": "Posteingang des Teams",
+  "inbox.title": "Nachrichten von Patienten",
   "inbox.back": "Zurück zum Posteingang",
   "inbox.none": "Es gibt keine offenen Unterhaltungen.",
   "inbox.noneDone": "Es gibt keine erledigten Unterhaltungen.",

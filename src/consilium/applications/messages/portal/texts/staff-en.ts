@@ -1,6 +1,6 @@
 export default {
   "inbox.nav": "Inbox",
-  "inbox.title": "Team inbox",
+  "inbox.title": "Messages from patients",
   "inbox.back": "Back to the inbox",
   "inbox.none": "There are no open conversations.",
   "inbox.noneDone": "No conversation has been marked as done.",
