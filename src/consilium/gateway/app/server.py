@@ -57,6 +57,7 @@ from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.inbox.wiring import Inbox
 from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
+from consilium.gateway.referrals.routes import SERVED as REFERRALS
 from consilium.gateway.referrals.wiring import Referrals
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
@@ -111,6 +112,7 @@ SERVED: Final[Sequence[DeclaredCapabilities]] = (
     *wiring.SERVED,
     cross_reference.SERVED,
     SUBSCRIPTIONS,
+    REFERRALS,
 )
 """The capabilities that the components declare."""
 

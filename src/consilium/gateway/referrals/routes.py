@@ -23,6 +23,7 @@ from consilium.formats.fhir.patient_details import name_of
 from consilium.formats.fhir.referrals import Version, progress_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
+from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.gateway.gate.disclosures import declare
 from consilium.gateway.gate.token_limits import require_scope
@@ -34,6 +35,9 @@ from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.staff.routes import ROOT, person
 from consilium.ledger.errors import Refused
 
+SERVED: Final = DeclaredCapabilities(
+    operations={"ServiceRequest": {"referrals": "urn:consilium:operation:referrals"}}
+)
 PAGE_REFERRALS: Final = 50
 STATE_SYSTEM: Final = "urn:consilium:referral-state"
 _TASK_STATUSES: Final = {
