@@ -70,6 +70,7 @@ async def test_a_clinic_reads_what_a_hospital_recorded() -> None:
                 while everything["total"] < 42:
                     everything = await endpoint.get(f"Patient/{ward.who}/$everything")
                     await asyncio.sleep(0.2)
+            assert (await endpoint.get(f"Patient/{ward.who}"))["name"] == answers[0]["name"]
 
             # a revocation closes the chart
             await sdk.consent.revoke(ward.patient, consent)

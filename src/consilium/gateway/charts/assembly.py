@@ -199,12 +199,13 @@ def _assign_ids(parts: Sequence[_Part], patient: bytes, own_institution: bytes) 
         part.id = resource_id.hex()
     patient_parts = [part for part in parts if part.type == "Patient" and part.source.is_current]
     if patient_parts:
-        # Prefer a confirmed Patient, then the institution's own, then the newest.
+        # Prefer a confirmed Patient, then the institution's own, then one with a name, then the newest.
         preferred_patient = max(
             patient_parts,
             key=lambda patient_part: (
                 patient_part.source.confirmed,
                 patient_part.source.author == own_institution,
+                "name" in patient_part.members,
                 patient_part.source.recorded_ms,
             ),
         )

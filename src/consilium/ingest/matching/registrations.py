@@ -47,6 +47,11 @@ def changes_identity(stored_patient: Mapping[str, Any], patient: Mapping[str, An
     return has_other_date or (any(stored_name) and stored_name != _leading_name(patient))
 
 
+def states_no_identity(patient: Mapping[str, Any]) -> bool:
+    """Return whether a Patient has neither a name nor a birth date. A chart prefers a Patient that has a name."""
+    return not any(patient.get(element) for element in _IDENTITY_ELEMENTS)
+
+
 def with_identity_of(stored_raw: bytes, raw: bytes) -> bytes:
     """Return the Patient in `raw` with the name and birth date of a stored Patient. All values keep their bytes."""
     stored_members, members = (
