@@ -43,12 +43,7 @@ from consilium.ingest.matching.fingerprints import (
 from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
-from consilium.ingest.matching.registrations import (
-    changes_identity,
-    is_report,
-    states_no_identity,
-    with_identity_of,
-)
+from consilium.ingest.matching.registrations import changes_identity, is_report, with_identity_of
 from consilium.ingest.matching.relinking import relinked, renamed
 from consilium.ingest.matching.report_results import listed_results, with_results
 from consilium.ingest.matching.reused_urns import UrnEntry, new_urns
@@ -516,8 +511,6 @@ class RecordDeduplicator:
         is_document = not sent_ms and not new.key and bool(new.source or is_in_report or is_death_file)
         if not (is_document or sent_ms == BEFORE_ANY_ADT_MS):
             return None
-        if is_document and not new.source and states_no_identity(arrival.resource):
-            return None
         patients = [
             versions
             for versions in self._index.resources
@@ -540,7 +533,9 @@ class RecordDeduplicator:
                 and (newest.essence == new.essence or not supersedes(new, versions))
             ):
                 continue
-            if changes_identity(self._resource(newest) or {}, arrival.resource):
+            if changes_identity(
+                self._resource(newest) or {}, arrival.resource, may_omit_name=is_document and not new.source
+            ):
                 return versions
         return None
 

@@ -40,16 +40,17 @@ def source_of(bundle: Bundle, *, is_own_patient: bool) -> Source:
     return "record" if is_report({entry.resource_type for entry in bundle.entries}) else "registration"
 
 
-def changes_identity(stored_patient: Mapping[str, Any], patient: Mapping[str, Any]) -> bool:
-    """Return whether a chart would show another name or birth date if `patient` became its newest Patient."""
+def changes_identity(
+    stored_patient: Mapping[str, Any], patient: Mapping[str, Any], *, may_omit_name: bool
+) -> bool:
+    """Return whether a chart would show another name or birth date if `patient` became its newest Patient.
+
+    `may_omit_name` says that `patient` is a resource of its own. The chart then still prefers the one with a name.
+    """
     stored_name, stored_date = _leading_name(stored_patient), stored_patient.get("birthDate")
     has_other_date = bool(stored_date) and patient.get("birthDate", stored_date) != stored_date
-    return has_other_date or (any(stored_name) and stored_name != _leading_name(patient))
-
-
-def states_no_identity(patient: Mapping[str, Any]) -> bool:
-    """Return whether a Patient has neither a name nor a birth date. A chart prefers a Patient that has a name."""
-    return not any(patient.get(element) for element in _IDENTITY_ELEMENTS)
+    has_other_name = any(stored_name) and stored_name != _leading_name(patient)
+    return has_other_date or (has_other_name and ("name" in patient or not may_omit_name))
 
 
 def with_identity_of(stored_raw: bytes, raw: bytes) -> bytes:
