@@ -54,7 +54,9 @@ async def test_oversight_pages_work_for_an_auditor_an_operator_and_a_receipt_hol
 
         async with endpoint_with(cluster, REVIEWER, Wallet.create("Kim", "practitioner")):
             await log_in(visitor, cluster, REVIEWER, "Kim")
-            await page.get_by_role("link", name="Reviews").click()
+            # The footer offers this page only to an auditor, but any staff member can open its address.
+            assert await page.get_by_role("link", name="Reviews").count() == 0
+            await page.evaluate("location.hash = '#/reviews'")
             await page.get_by_text("An auditor of your institution can record the review.").wait_for()
             await visitor.look("reviews-staff")
 
