@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import inbox, open_database
 from consilium.runtime.retry import Retry
-from consilium.testkit.simulation.actions.people import DAY_MS, clinicians
 from consilium.testkit.simulation.declarations import Violation
 from consilium.testkit.simulation.markers import markers_in
-from consilium.testkit.simulation.model import Answer, Item, all_of, any_of, negate
+from consilium.testkit.simulation.model import CLINICIANS, Answer, Item, all_of, any_of, negate
 from consilium.testkit.simulation.world import World, describe
 
 NOTIFIED_ONCE: Final = "every permitted notice reaches a person once"
@@ -96,7 +96,11 @@ def is_stopped(world: World, hospital: str, patient: str) -> Answer:
 def working_clinicians(world: World, hospital: str = "") -> list[str]:
     """Return the clinicians of one member, or of all members."""
     employers = [member for member in world.members if hospital in (member, "")]
-    return [name for name in clinicians(world) if world.person(name).institution in employers]
+    return [
+        name
+        for name in world.model.staff
+        if name in CLINICIANS and world.person(name).institution in employers
+    ]
 
 
 def add_notice(world: World, notice: Notice) -> None:

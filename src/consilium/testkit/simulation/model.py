@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
 Answer = bool | None
 
 GENERAL: Final = "general"

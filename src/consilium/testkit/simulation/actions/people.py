@@ -12,14 +12,13 @@ from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import import_bundle
 from consilium.testkit.simulation.declarations import Action, pick, require
-from consilium.testkit.simulation.model import Person
+from consilium.testkit.simulation.model import CLINICIANS, Person
 from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 1
 HOSPITALS: Final = ("North", "South")
 PATIENTS: Final = ("Ada", "Ben", "Cleo", "Dev", "Eva", "Finn")
-CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
 TEMPORARY_STAFF: Final = ("Lowe", "Moss", "Nash")
 """The cast is small, so that many actions meet at the same people."""
 CLAIMED: Final = "claimed account"
