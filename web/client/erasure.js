@@ -1,7 +1,6 @@
 // What a patient does about forgetting: order it, and have it certified (docs/concepts/erasure.md).
 
 import { fromHex, join, packed } from "../msgpack.js";
-import { fromBase64 } from "./base64.js";
 import { stateKey } from "./codec.js";
 import { eventsOfAll, pastEvents } from "./events.js";
 import { tagged } from "./hash.js";
@@ -60,7 +59,7 @@ export async function coversNewerRecords(session, { patient, compartment, epoch,
 export async function erasureCertificate(session, id) {
   const known = await session.state("erasure", id);
   require(known, "erasure.unknown", id);
-  const receipt = async (params) => fromBase64((await session.rpc.gathered("receipt.get", params)).receipt);
+  const receipt = (params) => session.receipt(params);
   const [orders, carried, attestations, restorations] = [[], [], [], []];
   const kinds = { "erasure.requested": orders, "erasure.carried_out": known.due_ms > known.requested_ms ? carried : [], "erasure.attested": attestations,
     "erasure.restored": restorations };

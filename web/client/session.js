@@ -181,6 +181,11 @@ export class Session {
     });
   }
 
+  /** Returns a receipt's bytes. A new transaction is certified only one block later, so this waits. @param {Record<string, any>} params */
+  async receipt(params) {
+    return fromBase64((await this.#whenCertified(() => this.rpc.gathered("receipt.get", params))).receipt);
+  }
+
   async #proved(params) {
     const { receipt } = await this.rpc.gathered("receipt.get", params);
     // The receipts of a batch usually share a header. If they are verified in turn, only the first must check its seals.
