@@ -36,6 +36,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400
 
 ADMISSION = json.loads(Path(__file__).with_name("admission.json").read_text())
 POTASSIUM = "2823-3^Potassium^LN"
+NORMAL_SODIUM = "OBX|2|NM|2951-2^Sodium^LN||139|mmol/L^^UCUM||N|||F"
 HIV_TEST = {"coding": [{"system": "http://loinc.org", "code": "75622-1", "display": "HIV 1 and 2 tests"}]}
 
 
@@ -127,7 +128,9 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             admitted = f"{now(cluster):%Y%m%d%H%M%S%z}"
             stay = {1: "1", 2: "I", 19: "V1", 44: admitted}
             await send(cluster, port, "ADT^A01^ADT_A01", segment("PV1", stay))
-            await send(cluster, port, "ORU^R01^ORU_R01", *potassium_report(admitted, "F", 6.9, "HH"))
+            await send(
+                cluster, port, "ORU^R01^ORU_R01", *potassium_report(admitted, "F", 6.9, "HH"), NORMAL_SODIUM
+            )
             critical, *others = await expect(doctor, "admission", "result!", "result")
             assert (critical["parts"][0]["value"], critical["is_responsible"]) == ("6.9 mmol/L", False)
             (duty,) = await expect(ward_doctor, "result!")
@@ -147,7 +150,9 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             await acknowledge(ward_doctor, duty)
             await expect(doctor)
 
-            await send(cluster, port, "ORU^R01^ORU_R01", *potassium_report(admitted, "C", 4.1, "N"))
+            await send(
+                cluster, port, "ORU^R01^ORU_R01", *potassium_report(admitted, "C", 4.1, "N"), NORMAL_SODIUM
+            )
             corrected, report = await expect(doctor, "corrected-result!", "corrected-result")
             assert (corrected["id"], corrected["parts"][0]["value"]) == (critical["id"], "4.1 mmol/L")
             stale = await doctor.post(f"/staff/inbox/{critical['id']}/acknowledgement", {"version": 1})
