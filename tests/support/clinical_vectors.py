@@ -15,3 +15,39 @@ def load(name):
 
 DOSAGES, RESULTS, LISTS = load("dosages"), load("results"), load("lists")
 COURSES, DIRECTIVES = load("courses"), load("directives")
+DECISIONS = load("medication_decisions")
+
+
+def decision_records(row):
+    """Return each resource of a row in the order of recording, with its time, confirmation and author."""
+    entries = [
+        (part, resource)
+        for part in ("resources", "reported", "unconfirmed")
+        for resource in row.get(part, ())
+    ]
+    return [
+        (resource, NOW_MS - 1_000 + index, part != "unconfirmed", part == "reported")
+        for index, (part, resource) in enumerate(entries)
+    ]
+
+
+def decision(kind, name, day, **elements):
+    """Return a prescriber's decision about a medicine."""
+    return {
+        "resourceType": "MedicationStatement",
+        "status": {"stop": "stopped", "pause": "on-hold"}.get(kind, "active"),
+        "extension": [{"url": "urn:consilium:medication-decision", "valueCode": kind}],
+        "medicationCodeableConcept": {"text": name},
+        "dateAsserted": f"{day}T10:00:00Z",
+        **elements,
+    }
+
+
+REVIEW = {
+    "resourceType": "List",
+    "status": "current",
+    "mode": "snapshot",
+    "extension": [{"url": "urn:consilium:medication-review", "valueBoolean": True}],
+    "source": {"display": "Dr Lee"},
+    "date": "2026-12-11T10:00:00Z",
+}

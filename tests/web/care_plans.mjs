@@ -6,7 +6,7 @@ const { start, due, cases } = JSON.parse(readFileSync(0, "utf8"));
 
 function evaluate({ detail, records, unconfirmed, elsewhere = [], end, today, complete }) {
   const plan = { period: { start, end }, activity: [{ detail: { ...detail, scheduledTiming: { event: due } } }] };
-  const recordOf = (resource) => ({ resource, confirmed: !unconfirmed.includes(resource), source: elsewhere.includes(resource) ? "south" : "north" });
+  const recordOf = (resource, index) => ({ resource, recordId: String(index), recordedMs: 0, confirmed: !unconfirmed.includes(resource), source: elsewhere.includes(resource) ? "south" : "north" });
   const [activity] = activitiesOf(recordOf(plan), [...unconfirmed, ...elsewhere, ...records].map(recordOf), today, complete);
   const { occurrences = [], current } = activity ?? {};
   return [occurrences.map(({ status }) => status), activity ? occurrences.indexOf(current) : 0, hasRunOut(plan, today)];

@@ -2,6 +2,7 @@
 // everything that each chart provides. Each record is replaced by its source text.
 import { readFileSync } from "node:fs";
 import { buildChart, listedEntries, parseFhir, stringifyFhir } from "../../web/clinical/index.ts";
+import { medicationChanges } from "../../web/clinical/medication-changes.ts";
 
 // The pages receive records from a worker, so the recorded digits must survive a structured clone.
 const charts = structuredClone(parseFhir(readFileSync(0, "utf8"))).map(({ records, options, queries = [] }) => {
@@ -13,6 +14,7 @@ const charts = structuredClone(parseFhir(readFileSync(0, "utf8"))).map(({ record
     entries: records.map(({ recordId }) => chart.entry(recordId)),
     found: queries.map((query) => ids(chart.search(query))),
     medicationRows: chart.medications.current.map((item) => listedEntries(item).length),
+    changes: options.sinceMs && medicationChanges(chart, options.sinceMs, options).map(({ kind, after }) => [kind, after.title]),
     results: ids(chart.category("results")),
   };
 });

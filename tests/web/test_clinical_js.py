@@ -82,7 +82,7 @@ def test_ingredients_from_a_drug_table_match_a_brand_with_its_substance(run_node
         "authoredOn": "2025-01-01",
     }
     brand = {
-        "resource": {**order, "medicationCodeableConcept": {"text": "Jantoven 5 mg"}},
+        "resource": {**order, "medicationCodeableConcept": {"text": "Orfarin 5 mg"}},
         "ingredients": ["warfarin"],
     }
     elements_by_contradiction = {
@@ -172,10 +172,10 @@ def test_medication_lines_merge_equal_dosages_and_prescriptions(describe):
     )["medications"]
     assert [(line["title"], line["value"], line["source"]) for line in built["current"]] == [
         ("Amoxicillin", "1 g", "north"),
-        ("Warfarin", "3 mg", "north"),
-        ("Warfarin", "5 mg", "west"),
+        ("Warfarin", "3 mg | 5 mg", "north"),
     ]
-    assert len({line["key"] for line in built["current"]}) == 3
+    assert built["current"][1]["sources"] == ["north", "west"]
+    assert len({line["key"] for line in built["current"]}) == 2
     assert [line["title"] for line in built["past"]] == ["Codeine", "Zinc"]
     assert [texts(line["warnings"]) for line in built["negated"]] == [["Do not give or take"]]
 

@@ -1,18 +1,13 @@
 // Compares a care plan with a chart. The gateway has the same rules in formats/care_plans/progress.py, where drug tables and code
 // hierarchies can add matches. Both reproduce tests/vectors/clinical/care_plans.json.
 
+import { buildChart } from "./chart.ts";
 import { codings, distinct, type Json, list, lookup, object, objects, text } from "./elements.ts";
+import { isVaccine, prescriptionState } from "./plan-medicines.ts";
+import type { ChartRecord } from "./types.ts";
 
 /** `reported` means that a record suggests the activity without proving it, and `missed` that a new record would count for the next date. */
-export type Status = "completed" | "reported" | "upcoming" | "due" | "overdue" | "missed" | "unknown";
-
-export interface PlanRecord {
-  resource: unknown;
-  /** The ID of the record's author. */
-  source: string;
-  confirmed: boolean;
-  isPatientSupplied?: boolean;
-}
+export type Status = "completed" | "reported" | "upcoming" | "due" | "overdue" | "missed" | "unknown" | "not-prescribed";
 
 export interface Occurrence<Source> {
   due: string;
@@ -94,12 +89,13 @@ function completes(resource: Json, detail: Json, resources: Json[]): boolean {
     || codings(wanted).some(({ system, code }) => codings(concepts).some((coding) => coding.system === system && coding.code === code));
 }
 
+/** Returns whether an activity has SNOMED CT's code for administering a medicine. */
+const isAdministration = (detail: Json): boolean => codings(detail.code).some(({ system, code }) => system === "http://snomed.info/sct" && code === "18629005");
+
 /** Returns whether a confirmed, matching record completes an activity, or only suggests that it was done. */
 function proves(resource: Json, detail: Json, isOwn: boolean): boolean {
-  // One dose in a hospital does not replace a supply, unless the activity has SNOMED CT's code for administering a medicine.
-  if (resource.resourceType === "MedicationAdministration") {
-    return codings(detail.code).some(({ system, code }) => system === "http://snomed.info/sct" && code === "18629005");
-  }
+  // One dose in a hospital does not replace a supply.
+  if (resource.resourceType === "MedicationAdministration") return isAdministration(detail);
   if (resource.resourceType !== "Encounter" || codings(detail.code).length) return true;
   // A visit elsewhere may have had any other reason.
   return isOwn || phrases([detail.code]).some((name) => phrases(conceptsOf(resource, [])).includes(name));
@@ -130,7 +126,7 @@ function windowStarts(days: number[], start: string): number[] {
 }
 
 /** Returns a plan's scheduled activities. If the reader may not see every record, a due activity without one is unknown. */
-export function activitiesOf<Source extends PlanRecord>(planRecord: PlanRecord, records: readonly Source[], today: string, isComplete: boolean): Activity<Source>[] {
+export function activitiesOf<Source extends ChartRecord>(planRecord: ChartRecord, records: readonly Source[], today: string, isComplete: boolean): Activity<Source>[] {
   const plan = object(planRecord.resource);
   const resources = records.map((record) => object(record.resource));
   const events = records.flatMap((record, index) => {
@@ -139,6 +135,14 @@ export function activitiesOf<Source extends PlanRecord>(planRecord: PlanRecord, 
     return day && day <= today ? [{ record, resource, day, isConfirmed }] : [];
   });
   const codedDispenses = events.filter(({ resource }) => resource.resourceType === "MedicationDispense" && codings(conceptsOf(resource, resources)).length);
+  const chart = buildChart(records.filter((_, index) => text(resources[index].resourceType).startsWith("Medication")),
+    { locale: "en", timeZone: "UTC", nowMs: Date.parse(today) });
+  const lacksPrescription = (detail: Json): boolean => {
+    const product = detail.productCodeableConcept ?? detail.code;
+    if (detail.kind !== "MedicationRequest" || isVaccine(product)) return false;
+    const state = prescriptionState(chart.medications, product, (resource) => completes(resource, detail, resources));
+    return state === "ended" || (state === "absent" && isComplete && !isAdministration(detail));
+  };
 
   return objects(plan.activity).flatMap((activity) => {
     const detail = object(activity.detail);
@@ -148,11 +152,13 @@ export function activitiesOf<Source extends PlanRecord>(planRecord: PlanRecord, 
     const matches = events.filter(({ resource }) => completes(resource, detail, resources))
       .map((event) => ({ ...event, isProof: event.isConfirmed && proves(event.resource, detail, event.record.source === planRecord.source) }))
       .toSorted((a, b) => Number(b.isProof) - Number(a.isProof) || a.day.localeCompare(b.day));
+    const isUnprescribed = lacksPrescription(detail);
     const occurrences = days.map((due, index): Occurrence<Source> => {
       if (detail.status === "completed" || completedDates(detail).includes(due)) return { due, status: "completed" };
       const isInWindow = ({ day }: { day: string }): boolean => starts[index] <= dayNumber(day) && dayNumber(day) < starts[index + 1];
       const event = matches.find(isInWindow);
       if (event) return { due, status: event.isProof ? "completed" : "reported", record: event.record, day: event.day };
+      if (isUnprescribed) return { due, status: "not-prescribed" };
       if (today < due) return { due, status: "upcoming" };
       // The browser has no drug tables, so it cannot tell whether a coded product contains the ingredient.
       if (!isComplete || (detail.kind === "MedicationRequest" && codedDispenses.some(isInWindow))) return { due, status: "unknown" };

@@ -3,13 +3,14 @@
 import { attachmentElements } from "./attachments.ts";
 import { BANNER_TYPES, buildBanner } from "./banner.ts";
 import { Calendar } from "./calendar.ts";
+import { isReview } from "./decisions.ts";
 import { describe, memberReferences, type Described } from "./describe.ts";
 import { isDirective } from "./directives.ts";
 import { fold, object, objects } from "./elements.ts";
 import { isGenetic } from "./genetics.ts";
 import { Language } from "./language.ts";
 import { reconcileAllergies, reconcileImmunizations, reconcileProblems } from "./lists.ts";
-import { reconcileMedications } from "./medications.ts";
+import { reconcileMedications, reviewText } from "./medications.ts";
 import { dateOf, hasCode, newestFirst } from "./reconcile.ts";
 import { isContained, locate, References, typeOf } from "./references.ts";
 import { categoryOf } from "./resource-types.ts";
@@ -76,7 +77,9 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
   const entries = lazy(() => records.map(described).sort(newestFirst).map(({ entry }) => entry));
   const banner = lazy(() => buildBanner(context, records.filter(({ resource }) => BANNER_TYPES.includes(typeOf(resource)) || isDirective(object(resource))).map(described),
     options.institution));
-  const medications = lazy(() => reconcileMedications(context, ofType(...MEDICATION_TYPES)));
+  const medications = lazy(() => ({
+    ...reconcileMedications(context, ofType(...MEDICATION_TYPES)), review: reviewText(context, records.filter(({ resource }) => isReview(object(resource)))),
+  }));
   const allergies = lazy(() => reconcileAllergies(context, ofType("AllergyIntolerance")));
   const problems = lazy(() => reconcileProblems(context, ofType("Condition")));
   const immunizations = lazy(() => reconcileImmunizations(context, ofType("Immunization")));

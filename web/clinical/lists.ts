@@ -2,6 +2,7 @@
 
 import { isBefore } from "./calendar.ts";
 import { conceptText, type Formats } from "./datatypes.ts";
+import { isReported } from "./decisions.ts";
 import type { Described } from "./describe.ts";
 import { choiceKey, codes, distinct, fold, list, object } from "./elements.ts";
 import { reactionsOf, reactionsText, SEVERE } from "./reactions.ts";
@@ -23,7 +24,7 @@ export function reconcileAllergies<R extends ChartRecord>(formats: Formats, all:
   for (const group of groupByIdentity(builder.records)) {
     // A reaction happened even if its record was later marked as resolved. Only a refuted record does not count.
     const believed = group.filter(({ entry }) => !entry.negated).sort((a, b) => risk(formats, b) - risk(formats, a));
-    const active = believed.filter((item) => !isOver(item));
+    const active = believed.filter((item) => !isOver(item)).toSorted((a, b) => Number(isReported(a)) - Number(isReported(b)));
     const value = reactionsText(formats, believed.map(({ resource }) => resource));
     if (!active.length) {
       builder.list.past.push({ ...pastLine(group), value });

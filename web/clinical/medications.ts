@@ -1,76 +1,82 @@
 // Reconciles orders, statements, dispenses and administrations into one medication list.
-// A current record leaves the list only because of its own status or period, a refill, or a later order not to give the medication.
-// `formats/clinical/medications.py` follows the same rules.
+// `formats/clinical/medication_conflicts.py` finds the same contradictions.
 
-import { DAY_MS, isBefore } from "./calendar.ts";
-import { daysOf } from "./courses.ts";
-import { magnitude, type Formats } from "./datatypes.ts";
+import { isBefore } from "./calendar.ts";
+import { conceptText, recordedName, type Formats } from "./datatypes.ts";
+import { Decisions, isReported } from "./decisions.ts";
 import type { Described } from "./describe.ts";
-import { distinct, fold, groupBy, join, object } from "./elements.ts";
+import { distinct, fold, groupBy, join, list as listOf, object } from "./elements.ts";
+import { isCurrent, isSupply, medicationGroup, type MedicationGroup } from "./medication-groups.ts";
 import { OrderLinks, substanceOf } from "./order-links.ts";
 import { dateOf, groupByIdentity, hasCode, lineOf, ListBuilder, pastLine } from "./reconcile.ts";
+import { isProhibition } from "./substance-names.ts";
 import type { Context } from "./titles.ts";
 import type { ChartRecord, ClinicalDate, ListItem, ReconciledList } from "./types.ts";
 
-/** How long a dispensed medication counts as current if the record does not say how long the supply lasts. */
-const SUPPLY_DEFAULT_DAYS = 90;
 const STRENGTH = /(\d+(?:[.,]\d+)?) ?(?:mg|mcg|[uμ]g|g)\b/g;
-const NOT_IN_EFFECT = ["completed", "stopped", "cancelled", "expired", "draft", "not-taken", "not-done", "declined", "proposal", "option"];
-
-const isSupply = (item: Described) => item.entry.type === "MedicationDispense" || hasCode(item, "dispensed");
-const isProhibition = (item: Described) => item.entry.type === "MedicationRequest" && item.entry.negated;
-const isInEffect = (item: Described) => !item.standing.ended && !hasCode(item, ...NOT_IN_EFFECT);
 const words = (title: string): string[] => fold(title).match(/\p{L}{4,}/gu) ?? [];
 
 const ingredientsOf = ({ entry }: Described): readonly string[] => entry.record.ingredients ?? [];
 const substancesOf = (item: Described): string[] => [...new Set([substanceOf(item), ...ingredientsOf(item)])].filter(Boolean);
-const strengthOf = ({ title }: Described): string => [...fold(title.text).matchAll(STRENGTH)].map(([, digits]) => Number(digits.replace(",", ".")))[0]?.toString() ?? "";
-
-function isCurrent({ calendar }: Formats, item: Described): boolean {
-  if (item.entry.negated || item.standing.ended) return false;
-  if (!isSupply(item)) return item.entry.type === "MedicationAdministration" ? hasCode(item, "in-progress", "on-hold") : isInEffect(item);
-  const supply = item.resource.daysSupply ?? object(item.resource.dispenseRequest).expectedSupplyDuration;
-  const days = daysOf(supply) ?? magnitude(supply) ?? SUPPLY_DEFAULT_DAYS;
-  return hasCode(item, "completed", "dispensed") && calendar.nowMs < dateOf(item).ms + (days + 1) * DAY_MS;
-}
-
-/** Returns whether an order not to give a medication is unconditional, in force, and later than a record. */
-function overrides(order: Described, { entry }: Described): boolean {
-  const isPlain = order.entry.status?.code === "active" && !hasCode(order, "plan") && !order.entry.incomplete && !order.entry.value;
-  return isPlain && entry.date !== null && order.entry.date !== null && isBefore(entry.date, order.entry.date);
-}
+export const strengthOf = (title: string): string => [...fold(title).matchAll(STRENGTH)].map(([, digits]) => Number(digits.replace(",", ".")))[0]?.toString() ?? "";
 
 /** Returns when a medication was stopped. The date of a statement is when the patient began to take it. */
 const stopDate = ({ calendar }: Formats, item: Described): ClinicalDate =>
   calendar.date(object(item.resource.effectivePeriod).end) ?? calendar.date(item.resource.dateAsserted) ?? dateOf(item);
 
-/** A stopped order is dated when it was written, so it also disputes a supply that was dispensed later. */
-function denies(formats: Formats, item: Described, newest: Described): boolean {
+/** Returns whether a record says that a listed medication has ended, and no later decision has settled that. */
+function denies<T extends Described>(formats: Formats, item: T, shown: T[], links: OrderLinks<T>, decisions: Decisions<T>): boolean {
   const isStop = ["MedicationRequest", "MedicationStatement"].includes(item.entry.type) && hasCode(item, "stopped", "not-taken");
-  return isStop && !isProhibition(item) && (isSupply(newest) || isBefore(dateOf(newest), stopDate(formats, item)));
+  if (!isStop || isProhibition(item) || links.isRefilled(item) || decisions.after(item).length) return false;
+  if (decisions.kind(item)) return shown.every((other) => links.orderOf(other).entry.type !== "MedicationRequest");
+  if (isReported(item)) return !isBefore(decisions.assertedDate(item), decisions.assertedDate(shown[0]));
+  const strength = strengthOf(item.title.text);
+  if (strength && !shown.some(({ title }) => ["", strength].includes(strengthOf(title.text)))) return false;
+  // A stopped order is dated when it was written, so it also disputes a supply that was dispensed later.
+  return isSupply(shown[0]) || isBefore(dateOf(shown[0]), stopDate(formats, item));
 }
 
-/** Prefers orders and statements to supplies, and a refill's supplies to earlier ones. Each order counts once. */
-function shownRecords<T extends Described>(current: T[], links: OrderLinks<T>): T[] {
-  const preferred = [current.filter((item) => !isSupply(item)), current.filter((item) => !links.isRefilled(item))].find(({ length }) => length) ?? current;
-  return [...groupBy(preferred, (item) => links.orderOf(item)).values()].map(([newest]) => newest);
+/** Builds the line of a current medication. If its records have different dosages, it shows each with its product. */
+function currentLine<R extends ChartRecord>({ language }: Formats, builder: ListBuilder<R>, { shown, records }: MedicationGroup<Described<R>>): ListItem<R> {
+  const line = lineOf(shown, records);
+  const dosed = shown.filter(({ entry }) => entry.value);
+  const dosages = [...groupBy(dosed, ({ entry }) => fold(entry.value)).values()];
+  const hasSeveralProducts = distinct(shown.map(({ title }) => strengthOf(title.text))).length > 1;
+  line.value = join(dosages.map((same) => {
+    const reporter = same.every(isReported) && !shown.every(isReported) ? language.phrase("warning.patientSupplied") : "";
+    return join([reporter, hasSeveralProducts ? lineOf(same).title : "", same[0].entry.value], ": ");
+  }), " | ");
+  if (line.entry.type === "MedicationDispense") line.warnings.push({ code: "status", severity: "info", text: language.phrase("warning.dispenseOnly") });
+  if (dosages.length > 1) builder.contradict(language.phrase("conflict.dosage", { title: line.entry.title }), line);
+  else if (hasSeveralProducts) builder.contradict(language.phrase("conflict.strength", { title: line.title }), line);
+  return line;
 }
 
-/** Returns one line for each distinct dosage. Records without a dosage join the newest line. */
-function currentLines<R extends ChartRecord>(formats: Formats, shown: Described<R>[], group: Described<R>[]): ListItem<R>[] {
-  const dosages = [...groupBy(shown.filter(({ entry }) => entry.value), ({ entry }) => fold(entry.value)).values()];
-  const [newest = [], ...others] = dosages;
-  const lines = [[...newest, ...shown.filter(({ entry }) => !entry.value)], ...others].map((merged) => lineOf(merged, group));
-  for (const line of lines.filter(({ entry }) => entry.type === "MedicationDispense")) {
-    line.warnings.push({ code: "status", severity: "info", text: formats.language.phrase("warning.dispenseOnly") });
+/** Adds to a line what a prescriber needs in order to act on it, and says who decided about it last. */
+function withState<R extends ChartRecord>(context: Context, line: ListItem<R>, group: MedicationGroup<Described<R>>, decisions: Decisions<Described<R>>,
+  denial?: Described<R>): ListItem<R> {
+  const { shown, basis, decision } = group;
+  const kind = decisions.kind(decision);
+  line.medication = {
+    basis: basis.map(({ entry }) => entry), shown: shown.map(({ entry }) => entry), denial: denial?.entry,
+    isPaused: shown.length > 0 && hasCode(shown[0], "on-hold"),
+    isReported: shown.length > 0 && shown.every(isReported),
+    isDispenseOnly: shown.length > 0 && shown.every(isSupply),
+    decision: decision && kind && { kind, entry: decision.entry },
+  };
+  if (decision && kind) {
+    const { informationSource, statusReason } = decision.resource;
+    const name = recordedName(informationSource) || context.language.phrase("aClinician");
+    const reasons = listOf(statusReason).map((reason) => conceptText(context, reason));
+    line.note = join([context.language.phrase(`decision.${kind}`, { name, date: decisions.assertedDate(decision).day }), ...reasons], " ");
   }
-  return lines;
+  return line;
 }
 
-/** The current records of one medication, and the lines that show them. */
+/** The current records of one medication, and the line that shows them. */
 interface Listed<R extends ChartRecord> {
   shown: Described<R>[];
-  lines: ListItem<R>[];
+  line: ListItem<R>;
 }
 
 /** Lists each item under every substance of its record. */
@@ -91,32 +97,43 @@ function reportOverlaps<R extends ChartRecord>({ language }: Context, builder: L
   for (const same of groupBySubstance(listed, ({ shown }) => shown[0]).values()) {
     if (same.length < 2) continue;
     const titles = join(same.map(({ shown }) => lineOf(shown).title), "; ");
-    builder.contradict(language.phrase("conflict.duplicate", { titles }), ...same.flatMap(({ lines }) => lines));
+    builder.contradict(language.phrase("conflict.duplicate", { titles }), ...same.map(({ line }) => line));
   }
-  const linesByOrder = new Map(listed.flatMap(({ shown, lines }) => shown.map((item) => [links.orderOf(item), lines] as const)));
+  const linesByOrder = new Map(listed.flatMap(({ shown, line }) => shown.map((item) => [links.orderOf(item), line] as const)));
   for (const [order, prior] of links.switches) {
-    const lines = linesByOrder.get(prior);
-    if (!lines || !linesByOrder.has(order)) continue;
+    const line = linesByOrder.get(prior);
+    if (!line || !linesByOrder.has(order)) continue;
     const sentence = language.phrase("conflict.replaced", { title: prior.entry.title, date: dateOf(order).day, other: order.entry.title });
-    builder.contradict(sentence, lines.find(({ value }) => fold(value) === fold(prior.entry.value)) ?? lines[0]);
+    builder.contradict(sentence, line);
   }
 }
 
 /**
  * Moves each unconfirmed dispense into the history of its order's line. A pharmacy seldom has a basis for writing, so most of its
  * entries are unconfirmed. A supply that still lasts stays apart if its order has ended, because the patient may be taking it.
+ * Any unconfirmed record that a decision supersedes joins that decision's line.
  */
-function attachDispenses<R extends ChartRecord>(formats: Formats, list: ReconciledList<R>, all: Described<R>[], links: OrderLinks<Described<R>>): void {
+function attachUnconfirmed<R extends ChartRecord>(formats: Formats, list: ReconciledList<R>, all: Described<R>[], links: OrderLinks<Described<R>>,
+  decisions: Decisions<Described<R>>): void {
   const unconfirmed = new Set(list.unconfirmed.map(({ entry }) => entry));
-  for (const dispense of all.filter(({ entry }) => unconfirmed.has(entry))) {
-    const order = links.orderDispensedBy(dispense);
-    const lines = isCurrent(formats, dispense) ? list.current : [...list.current, ...list.past];
-    const line = order && lines.find(({ entries }) => entries.includes(order.entry));
+  for (const item of all.filter(({ entry }) => unconfirmed.has(entry))) {
+    const decision = isProhibition(item) ? undefined : decisions.superseding(item);
+    const owner = decision ?? links.orderDispensedBy(item);
+    const lines = isCurrent(formats, item) && !decision ? list.current : [...list.current, ...list.past];
+    const line = owner && lines.find(({ entries }) => entries.includes(owner.entry));
     if (!line) continue;
-    line.entries = [dispense.entry, ...line.entries].sort((a, b) => b.sortMs - a.sortMs);
-    unconfirmed.delete(dispense.entry);
+    line.entries = [item.entry, ...line.entries].sort((a, b) => b.sortMs - a.sortMs);
+    unconfirmed.delete(item.entry);
   }
   list.unconfirmed = list.unconfirmed.filter(({ entry }) => unconfirmed.has(entry));
+}
+
+/** Says who last reviewed the medication list and when, or returns "". */
+export function reviewText({ language, calendar }: Formats, reviews: readonly ChartRecord[]): string {
+  const review = reviews.filter(({ confirmed, isPatientSupplied }) => confirmed && !isPatientSupplied).toSorted((a, b) => a.recordedMs - b.recordedMs).at(-1);
+  if (!review) return "";
+  const { source, date } = object(review.resource);
+  return language.phrase("reviewed", { name: recordedName(source) || language.phrase("aClinician"), date: (calendar.date(date) ?? calendar.instant(review.recordedMs)).day });
 }
 
 export function reconcileMedications<R extends ChartRecord>(formats: Context, all: Described<R>[]): ReconciledList<R> {
@@ -124,37 +141,38 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
   const builder = new ListBuilder(formats, all);
   const { list } = builder;
   const links = new OrderLinks(builder.records, formats.references);
+  const decisions = new Decisions(formats, builder.records, links);
   const prohibitions: ListItem<R>[] = [];
   const listed: Listed<R>[] = [];
   const bySubstance = groupBySubstance(builder.records, (item) => item);
-  const sameMedication = new Map<ListItem<R>, ListItem<R>[]>();
+  const sameMedication = new Map<ListItem<R>, ListItem<R> | undefined>();
   const prohibited = (title: string, order: ListItem<R>) => language.phrase("conflict.prohibited", { title, date: order.date.day, other: order.entry.title });
 
-  for (const group of groupByIdentity(builder.records, undefined, links.pairs)) {
-    const orders = group.filter((item) => isProhibition(item) && isInEffect(item));
-    const candidates = group.filter((item) => isCurrent(formats, item) && (isSupply(item) || !links.isRefilled(item)));
-    const isOverridden = (item: Described) => orders.some((order) => overrides(order, item));
-    const current = candidates.filter((item) => !isOverridden(item));
-    const shown = shownRecords(current, links);
-    const lines = shown.length ? currentLines(formats, shown, group) : [];
-    list.current.push(...lines);
-    if (orders.length) {
-      const line = lineOf(orders, group);
-      const overridden = candidates.find(isOverridden);
-      if (overridden) builder.contradict(prohibited(overridden.entry.title, line), line);
-      prohibitions.push(line);
-      sameMedication.set(line, lines);
-    } else if (!lines.length) {
-      (group[0].entry.negated && !isProhibition(group[0]) ? list.negated : list.past).push(pastLine(group));
+  for (const records of groupByIdentity(builder.records, undefined, links.pairs, (item) => decisions.keys(item))) {
+    const group = medicationGroup(formats, records, links, decisions);
+    const { shown, decision, overridden: [overridden], lateSupplies: [lateSupply] } = group;
+    const order = group.prohibitions.length ? lineOf(group.prohibitions, records) : undefined;
+    if (order && overridden) builder.contradict(prohibited(overridden.entry.title, order), order);
+    const line = shown.length ? currentLine(formats, builder, group) : undefined;
+    if (order) {
+      prohibitions.push(order);
+      sameMedication.set(order, line);
     }
-    if (lines.length > 1) builder.contradict(language.phrase("conflict.dosage", { title: lines[0].entry.title }), ...lines);
-    else if (distinct(shown.map(strengthOf)).length > 1) builder.contradict(language.phrase("conflict.strength", { title: lines[0].title }), ...lines);
-    if (!shown.length) continue;
-    listed.push({ shown, lines });
-    // A record without a strength, such as "Warfarin: stopped", is about every strength.
-    const general = substancesOf(shown[0]).flatMap((substance) => bySubstance.get(substance) ?? []).filter((item) => !strengthOf(item));
-    const denial = [...group, ...general].find((item) => denies(formats, item, shown[0]) && !links.isRefilled(item));
-    if (denial) for (const line of lines) builder.dispute(line, denial, stopDate(formats, denial));
+    if (line) {
+      // A record without a strength, such as "Warfarin: stopped", is about every strength.
+      const general = substancesOf(shown[0]).flatMap((substance) => bySubstance.get(substance) ?? []).filter((item) => !strengthOf(item.title.text) && !decisions.kind(item));
+      const denial = [...records, ...general].find((item) => denies(formats, item, shown, links, decisions));
+      if (denial && isReported(denial)) builder.contradict(language.phrase("conflict.reported", { title: line.title, date: decisions.assertedDate(denial).day }), line);
+      else if (denial) builder.dispute(line, denial, stopDate(formats, denial));
+      list.current.push(withState(formats, line, group, decisions, denial));
+      listed.push({ shown, line });
+    } else if (decision && decisions.kind(decision) === "stop") {
+      const stopped = withState(formats, lineOf([decision], records), group, decisions);
+      if (lateSupply) builder.contradict(language.phrase("conflict.lateSupply", { title: lateSupply.entry.title, date: dateOf(lateSupply).day }), stopped);
+      list.past.push(stopped);
+    } else if (!order) {
+      (records[0].entry.negated && !isProhibition(records[0]) ? list.negated : list.past).push(withState(formats, pastLine(records), group, decisions));
+    }
   }
   reportOverlaps(formats, builder, listed, links);
 
@@ -162,11 +180,11 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
   for (const order of prohibitions) {
     const substances = [...words(order.entry.title).slice(0, 1), ...(order.entry.record.ingredients ?? [])];
     const hasSubstance = ({ title, entry }: ListItem<R>) => [...words(title), ...(entry.record.ingredients ?? [])].some((name) => substances.includes(name));
-    for (const line of list.current.filter((other) => sameMedication.get(order)?.includes(other) || hasSubstance(other))) {
+    for (const line of list.current.filter((other) => sameMedication.get(order) === other || hasSubstance(other))) {
       builder.contradict(prohibited(line.title, order), line, order);
     }
   }
-  attachDispenses(formats, list, all, links);
+  attachUnconfirmed(formats, list, all, links, decisions);
   list.negated.unshift(...prohibitions);
   list.current.sort((a, b) => a.title.localeCompare(b.title, language.locale));
   return builder.finish();

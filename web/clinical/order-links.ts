@@ -5,12 +5,14 @@ import type { Described } from "./describe.ts";
 import { fold, list, object, objects, text } from "./elements.ts";
 import { DisjointSets, hasCode } from "./reconcile.ts";
 import type { References } from "./references.ts";
-import { identityKeys } from "./titles.ts";
+import { medicationKeys } from "./substance-names.ts";
 import type { ChartRecord, Entry, ListItem } from "./types.ts";
 
 /** Salts, dose forms and release durations, which do not distinguish substances. */
 const NOT_SUBSTANCE = /^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b/g;
-const NEVER_IN_EFFECT = ["cancelled", "draft", "proposal", "option"];
+export const NEVER_IN_EFFECT = ["cancelled", "draft", "proposal", "option"];
+
+export const hasStarted = ({ standing }: Described): boolean => !standing.warnings.some(({ code }) => code === "not-started");
 
 /** Returns the part of a name that precedes its strength or brand: "warfarin" for "Warfarin Sodium 5 MG Oral Tablet". */
 export const substanceOf = ({ title }: Described): string =>
@@ -18,12 +20,12 @@ export const substanceOf = ({ title }: Described): string =>
 
 /** Drug tables are not consulted, because a patient's device has none and must show the same list. */
 function isSameMedication(first: Described, second: Described): boolean {
-  const keys = identityKeys(first.title);
-  return identityKeys(second.title).some((key) => keys.includes(key)) || (substanceOf(first) !== "" && substanceOf(first) === substanceOf(second));
+  const keys = medicationKeys(first);
+  return medicationKeys(second).some((key) => keys.includes(key)) || (substanceOf(first) !== "" && substanceOf(first) === substanceOf(second));
 }
 
 /** Returns each complete identifier of a resource or a Reference. */
-const identifiersOf = (element: unknown): string[] => objects(object(element).identifier)
+export const identifiersOf = (element: unknown): string[] => objects(object(element).identifier)
   .filter(({ system, value }) => text(system) && text(value)).map(({ system, value }) => JSON.stringify([text(system), text(value)]));
 
 const appearanceOf = ({ type, title, value, source, confirmed, warnings }: Entry): string =>
@@ -50,7 +52,7 @@ export class OrderLinks<T extends Described> {
   readonly #byResource = new Map<unknown, T>();
   readonly #byIdentifier = new Map<string, Set<T>>();
   readonly #orderOf = new Map<T, T>();
-  readonly #refilled = new Set<T>();
+  readonly #refillOf = new Map<T, T>();
 
   /** The records are given newest first. */
   constructor(records: readonly T[], references: References) {
@@ -74,7 +76,14 @@ export class OrderLinks<T extends Described> {
 
   /** Returns whether a refill has replaced a record's order. */
   isRefilled(record: T): boolean {
-    return this.#refilled.has(this.orderOf(record));
+    return this.#refillOf.has(this.orderOf(record));
+  }
+
+  /** Returns a record's order, and the refills that followed it. */
+  ordersSince(record: T): T[] {
+    const orders: T[] = [];
+    for (let order: T | undefined = this.orderOf(record); order; order = this.#refillOf.get(order)) orders.push(order);
+    return orders;
   }
 
   /** Returns the order that a dispense from outside these records names, if both are for the same medication. */
@@ -103,9 +112,8 @@ export class OrderLinks<T extends Described> {
       return;
     }
     this.pairs.push([order, prior]);
-    const hasStarted = !order.standing.warnings.some(({ code }) => code === "not-started");
     // Orders that name each other must not remove each other from the list.
-    if (hasStarted && chains.join(this.orderOf(order), prior)) this.#refilled.add(prior);
+    if (hasStarted(order) && chains.join(this.orderOf(order), prior) && !this.#refillOf.has(prior)) this.#refillOf.set(prior, this.orderOf(order));
   }
 
   /** Returns the order that an element names. Of several, one for the same medication is preferred. */

@@ -72,11 +72,12 @@ export class DisjointSets<T> {
 }
 
 /** Groups the records that share a code or a name, or that are a pair in `links`. It keeps their order. */
-export function groupByIdentity<T extends Described>(items: T[], qualifier: (item: T) => string = () => "", links: readonly [T, T][] = []): T[][] {
+export function groupByIdentity<T extends Described>(items: T[], qualifier: (item: T) => string = () => "", links: readonly [T, T][] = [],
+  keysOf: (item: T) => string[] = ({ title }) => identityKeys(title)): T[][] {
   const sets = new DisjointSets<T>();
   const lastWithKey = new Map<string, T>();
   for (const item of items) {
-    for (const key of identityKeys(item.title).map((identity) => `${qualifier(item)} ${identity}`)) {
+    for (const key of keysOf(item).map((identity) => `${qualifier(item)} ${identity}`)) {
       sets.join(item, lastWithKey.get(key) ?? item);
       lastWithKey.set(key, item);
     }

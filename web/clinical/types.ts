@@ -205,6 +205,27 @@ export interface ListItem<R extends ChartRecord = ChartRecord> {
   entry: Entry<R>;
   /** All records about it, newest first. */
   entries: Entry<R>[];
+  /** Who last decided about a medication, when and why. */
+  note?: string;
+  /** Current and past medications have this. */
+  medication?: MedicationState<R>;
+}
+
+export type DecisionKind = "stop" | "pause" | "resume" | "change" | "confirm";
+
+export interface MedicationState<R extends ChartRecord = ChartRecord> {
+  /** The records that a new decision cites. */
+  basis: Entry<R>[];
+  /** The current records whose names and dosages the line shows. */
+  shown: Entry<R>[];
+  isPaused: boolean;
+  /** True if only the patient says that she takes it. */
+  isReported: boolean;
+  isDispenseOnly: boolean;
+  /** A record that says that the medication has ended, but does not end it. */
+  denial?: Entry<R>;
+  /** The newest decision of a prescriber, unless a later order has taken over. */
+  decision?: { kind: DecisionKind; entry: Entry<R> };
 }
 
 export interface ReconciledList<R extends ChartRecord = ChartRecord> {
@@ -218,6 +239,8 @@ export interface ReconciledList<R extends ChartRecord = ChartRecord> {
   unconfirmed: ListItem<R>[];
   /** One sentence for each contradiction in the list. */
   contradictions: string[];
+  /** A sentence that says who last reviewed the list, and when. */
+  review?: string;
 }
 
 export interface Banner<R extends ChartRecord = ChartRecord> {

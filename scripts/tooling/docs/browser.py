@@ -1,4 +1,4 @@
-"""Generate `web/client/shapes.js` and `web/client/refusals.js` for the browser client.
+"""Generate the tables that the browser shares with Python: types, error codes and the names of substances.
 
 The JavaScript client encodes and decodes with the same types as Python. A type is written as a name, or as a list
 that begins with its kind:
@@ -28,6 +28,7 @@ from consilium.contracts.access import accounting
 from consilium.contracts.kernel import conditions, keys
 from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.registry import CONTRACTS
+from consilium.formats.clinical import substance_names
 from consilium.ledger.transaction import Transaction
 
 HEAD: Final = "// Written by scripts/docs from the program's own types: never edited by hand.\n"
@@ -104,6 +105,14 @@ def refusals() -> str:
     texts = {code: [entry.cause, entry.remedy] for code, entry in sorted(load_all().items())}
     comment = "By a refusal's code: the cause, and what to do."
     return f"{HEAD}\n// {comment}\nexport default {{\n{''.join(_rows(texts))}}};\n"
+
+
+def substance_tables() -> str:
+    """Generate the words with which the medication list recognises a substance."""
+    names = ("NAME_CHARS_MAX", "FORMS", "FILLERS", "MINERALS", "SALTS", "SYNONYMS")
+    return HEAD + "".join(
+        f"export const {name} = {json.dumps(getattr(substance_names, name))};\n" for name in names
+    )
 
 
 def _rows(table: dict[str, Any]) -> Iterator[str]:

@@ -71,6 +71,7 @@ FILES: Final[dict[str, Callable[[], str]]] = {
     "src/consilium/cli/inspect/shapes.json": formats.page,
     "web/client/refusals.js": browser.refusals,
     "web/client/shapes.js": browser.shapes,
+    "web/clinical/substance-tables.ts": browser.substance_tables,
 }
 """Files that are generated in full."""
 BEGIN: Final = re.compile(r"(?:<!--|#) written by scripts/docs: (?P<name>.+?)(?: -->)?")

@@ -45,7 +45,7 @@ class PlanCards extends Part {
     const state = this.source.availability("results");
     const isComplete = !hasLinkedAccount && (state === "complete" || (state === "partial" && plan.categories.length === 0));
     const today = isoDay(new Date());
-    const activities = activitiesOf(plan, this.source.records, today, isComplete);
+    const activities = activitiesOf(plan, this.source.records, today, isComplete).filter(({ current }) => current.status !== "not-prescribed");
     const isOpen = ({ current }: Activity<SourceRecord>) => OPEN_STATUSES.includes(current.status);
     const [title, institution] = [text(resource.title), this.#name(plan.source)];
     const isProposal = resource.intent === "proposal";

@@ -44,6 +44,7 @@ export interface Report {
 
 const TONES: Record<Status, Tone> = {
   completed: "good", reported: "info", upcoming: "neutral", due: "info", overdue: "warning", missed: "warning", unknown: "neutral",
+  "not-prescribed": "neutral",
 };
 
 export const statusTag = (status: Status): unknown => tag(t(`plans.status.${status}`), TONES[status]);

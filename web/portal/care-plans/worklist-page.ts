@@ -10,7 +10,7 @@ interface WorklistPage { patients: Report[]; unchecked: number; next_page?: numb
 
 interface Row { id: string; patient: string; name: string; plan: string; activity: ReportedActivity }
 
-const URGENCY: Status[] = ["overdue", "missed", "due", "unknown", "reported", "upcoming", "completed"];
+const URGENCY: Status[] = ["overdue", "missed", "due", "unknown", "not-prescribed", "reported", "upcoming", "completed"];
 
 const rank = ({ activity }: Row): string => `${URGENCY.indexOf(activity.current.status)} ${activity.current.due}`;
 

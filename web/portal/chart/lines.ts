@@ -71,6 +71,7 @@ export function itemHeading(context: ChartContext, item: PortalItem): TemplateRe
   const lacksDosage = item.entry.category === "medications" && !item.entry.negated && item.entries.every((entry) => !entry.value);
   return html`<span class="headline"><bdi class="name-of">${item.title}</bdi>${badges(item.warnings)}${sensitiveBadges(item.entries)}${newBadge(context, item.entries)}</span>
     ${item.value ? html`<bdi class="value">${item.value}</bdi>` : lacksDosage ? html`<span class="soft">${t("chart.noDosage")}</span>` : nothing}
+    ${item.note ? html`<bdi class="meta decision">${item.note}</bdi>` : nothing}
     <span class="meta">${provenance(context, item.entry, sources, false)}${count > 1
       ? html` · ${t("chart.entries", { count })}` : nothing}</span>`;
 }

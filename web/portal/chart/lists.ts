@@ -49,7 +49,7 @@ export const unconfirmedItems = (context: ChartContext, items: PortalItem[]): Ma
 
 /** Renders what currently applies in a reconciled list. Statements of absence follow the items that they may contradict. */
 export function currentItems(context: ChartContext, name: ListName): TemplateResult {
-  const { current, negated, unconfirmed, contradictions, past } = context.chart[name];
+  const { current, negated, unconfirmed, contradictions, past, review } = context.chart[name];
   const count = current.length + negated.length + unconfirmed.length;
   const onLines = new Set([...current, ...negated].flatMap((item) => item.warnings.map((warning) => warning.text)));
   return html`<div class="current">${itemLines(context, current)}</div>
@@ -57,6 +57,7 @@ export function currentItems(context: ChartContext, name: ListName): TemplateRes
     ${negated.length ? html`<div class="negated">${has(`chart.${name}.negated`) ? html`<h3>${t(`chart.${name}.negated`)}</h3>` : nothing}
       ${itemLines(context, negated)}</div>` : nothing}
     ${!count && past.length ? html`<p class="empty">${t("chart.noCurrent", { count: past.length })}</p>` : nothing}
+    ${review ? html`<p class="soft reviewed" dir="auto">${review}</p>` : nothing}
     ${unconfirmedItems(context, unconfirmed)}${availability(context, name, count + past.length === 0)}`;
 }
 

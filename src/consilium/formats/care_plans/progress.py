@@ -9,14 +9,26 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import date
+from functools import cached_property
 from itertools import pairwise
 from typing import Any, Final, Literal, NamedTuple
 
+from consilium.formats.care_plans.prescribed import is_vaccine, prescription_state
 from consilium.formats.care_plans.timing import DUE_DATES_MAX, day_of
+from consilium.formats.clinical.medications import MedicationGroup, medication_list, read_medications
 from consilium.formats.decision_support.cards import ChartRecord
 from consilium.formats.fhir import values
+from consilium.formats.fhir.display import whole_day
 from consilium.formats.fhir.values import Resource
-from consilium.formats.terminology import Concept, Quantity, References, Tables, Truth, measurements
+from consilium.formats.terminology import (
+    MEDICATIONS,
+    Concept,
+    Quantity,
+    References,
+    Tables,
+    Truth,
+    measurements,
+)
 from consilium.formats.terminology.facts import medication_fact
 from consilium.formats.terminology.statuses import occurred
 
@@ -50,9 +62,9 @@ _UNPLANNED_VISITS: Final = frozenset({"EMER", "IMP", "ACUTE"})
 _CLOSED_STATUSES: Final = ("cancelled", "stopped", "on-hold", "entered-in-error")
 _WORD: Final = re.compile(r"[^\W_]+")
 
-Status = Literal["completed", "reported", "upcoming", "due", "overdue", "missed", "unknown"]
+Status = Literal["completed", "reported", "upcoming", "due", "overdue", "missed", "unknown", "not-prescribed"]
 """`reported` means that a record suggests the activity without proving it, and `missed` that a new record would
-count for the next date.
+count for the next date. `not-prescribed` means that the medicine has no order, or has been stopped or paused.
 """
 
 
@@ -119,7 +131,7 @@ def evidence_types(plan: Resource) -> set[str]:
             continue
         kind = _first(activity.get("detail")).get("kind")
         if kind == "MedicationRequest":
-            types.update(_MEDICATION_EVENTS, ("Medication", "Immunization"))
+            types.update(MEDICATIONS, ("Medication", "Immunization"))
         else:
             types.update(("Encounter",) if kind == "Appointment" else (*results, "Procedure", "Immunization"))
     return types
@@ -140,6 +152,7 @@ class Progress:
             is unknown. The caller derives it from the reader's permissions, and never from the records that exist.
         is_hidden: Whether the records about a concept may be hidden from the reader because it is sensitive. An
             activity that names such a concept is unknown too.
+        has_orders: Whether the reader may see medication orders. If not, a medicine counts as prescribed.
     """
 
     def __init__(
@@ -150,11 +163,14 @@ class Progress:
         *,
         is_complete: bool,
         is_hidden: Callable[[Concept], bool] = lambda _concept: False,
+        has_orders: bool = True,
     ) -> None:
         self._today = today
         self._is_complete = is_complete
         self._is_hidden = is_hidden
-        references = References(record.resource for record in records)
+        self._has_orders = has_orders
+        self._records, self._tables = records, tables
+        self._references = references = References(record.resource for record in records)
         events = [
             _Event(day, record, _concept_of(record.resource, references, tables))
             for record in records
@@ -212,6 +228,7 @@ class Progress:
             if extension.get("url") == COMPLETED_DATE
         }
         is_known = self._is_complete and not self._is_hidden(_topics_of(detail))
+        lacks_prescription = self._lacks_prescription(detail, wanted, is_known=is_known)
         for due, window_start, window_end in zip(days, window_starts, window_starts[1:], strict=False):
             event = next(
                 (event for event in events if window_start <= event.day.toordinal() < window_end), None
@@ -222,8 +239,31 @@ class Progress:
                 yield Occurrence(
                     due, "completed" if event.record in proofs else "reported", event.record, event.day
                 )
+            elif lacks_prescription:
+                yield Occurrence(due, "not-prescribed")
             else:
                 yield Occurrence(due, self._open_status(due, window_end, is_known=is_known))
+
+    @cached_property
+    def _medications(self) -> list[MedicationGroup[ChartRecord]]:
+        def find(url: str) -> Resource | None:
+            return self._references.resolve({"reference": url}, {})
+
+        now = whole_day(self._today)
+        records = read_medications((record for record in self._records if record.is_confirmed), find, now)
+        return medication_list(records, find, now).groups
+
+    def _lacks_prescription(self, detail: Resource, wanted: Concept, *, is_known: bool) -> bool:
+        product = _first(detail.get("productCodeableConcept") or detail.get("code"))
+        if detail.get("kind") != "MedicationRequest" or is_vaccine(product):
+            return False
+        state = prescription_state(
+            self._medications,
+            wanted,
+            lambda record: _is_medicine(_concept_of(record.resource, self._references, self._tables), wanted),
+        )
+        is_collected = _ADMINISTRATION not in values.codes(detail.get("code"))
+        return state == "ended" or (state == "absent" and is_collected and is_known and self._has_orders)
 
     def _open_status(self, due: date, window_end: int, *, is_known: bool) -> Status:
         if self._today < due:
@@ -294,7 +334,7 @@ def _time_of(resource: Resource) -> str:
 
 
 def _concept_of(resource: Resource, references: References, tables: Tables) -> Concept:
-    if resource["resourceType"] in _MEDICATION_EVENTS:
+    if resource["resourceType"] in MEDICATIONS:
         fact = medication_fact(resource, references, tables)
         ingredient_codes = (code for ingredient in fact.ingredients for code in ingredient.codes)
         return Concept((*fact.concept.codes, *ingredient_codes), fact.concept.names)
@@ -318,12 +358,18 @@ def _completes(event: _Event, kind: object, wanted: Concept) -> bool:
         return is_visit and visit_classes.isdisjoint(_UNPLANNED_VISITS)
     if is_visit != (kind == "Appointment"):
         return False
-    wanted_names, names = _phrases(wanted.names), _phrases(event.concept.names)
-    if kind == "MedicationRequest":  # A product's name contains its ingredient's, as in "Metformin 500 mg".
-        has_name = any(wanted_name in name for wanted_name in wanted_names for name in names)
-    else:
-        has_name = not wanted_names.isdisjoint(names)
+    if kind == "MedicationRequest":
+        return _is_medicine(event.concept, wanted)
+    has_name = not _phrases(wanted.names).isdisjoint(_phrases(event.concept.names))
     return has_name or _has_code(event.concept, wanted)
+
+
+def _is_medicine(product: Concept, wanted: Concept) -> bool:
+    """Return whether a product is a plan's medicine. Its name can contain that name, as in "Metformin 500 mg"."""
+    names = _phrases(product.names)
+    return _has_code(product, wanted) or any(
+        wanted_name in name for wanted_name in _phrases(wanted.names) for name in names
+    )
 
 
 def _proves(event: _Event, detail: Resource, wanted: Concept, is_own: bool) -> bool:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from consilium.formats.clinical.medications import group_medications, read_medications
-from consilium.formats.clinical.order_links import OrderLinks
+from consilium.formats.clinical.medications import medication_list, read_medications
 from consilium.formats.fhir.display import date_at
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import References
@@ -23,12 +22,13 @@ class ListedMedication(NamedTuple):
 class _Entry(NamedTuple):
     resource: Resource
     recorded_ms: int
+    is_patient_supplied: bool = False
 
 
 def list_medications(resources: Sequence[Resource], now_ms: int) -> list[ListedMedication]:
     """Return the records that represent the current medications, and the past orders and statements, in their order.
 
-    An order that a refill has replaced is left out, and so is a dispense whose order is current.
+    An order that a refill or a decision has replaced is left out, and so is a dispense whose order is current.
     """
     references, now = References(resources), date_at(now_ms)
 
@@ -36,8 +36,9 @@ def list_medications(resources: Sequence[Resource], now_ms: int) -> list[ListedM
         return references.resolve({"reference": url}, {})
 
     records = read_medications((_Entry(resource, now_ms) for resource in resources), find, now)
-    links = OrderLinks(records, find)
-    shown = {record for group in group_medications(records, links, now) for record in group.shown}
+    medications = medication_list(records, find, now)
+    links = medications.links
+    shown = {record for group in medications.groups for record in group.shown}
     shown_orders = {links.order_of(record) for record in shown}
     listed = {
         id(record.resource): ListedMedication(
@@ -47,7 +48,8 @@ def list_medications(resources: Sequence[Resource], now_ms: int) -> list[ListedM
         if record in shown
         or (
             record.type in ("MedicationRequest", "MedicationStatement")
-            and not links.is_refilled(record)
+            and not (links.is_refilled(record) or medications.decisions.superseding(record))
+            and medications.decisions.kind(record) in ("", "stop")
             and links.order_of(record) not in shown_orders
         )
     }

@@ -8,6 +8,7 @@ from typing import Any, Final, Generic
 
 from consilium.formats.clinical.reconcile import DisjointSets
 from consilium.formats.clinical.records import AnyRecord, EntryT, Finder, Record, fold, resolve
+from consilium.formats.clinical.substance_names import medication_keys
 from consilium.formats.fhir.display import recorded_name, select
 from consilium.formats.fhir.values import parts, text
 
@@ -15,7 +16,7 @@ _NOT_SUBSTANCE: Final = re.compile(
     r"^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b"
 )
 """Salts, dose forms and release durations, which do not distinguish substances."""
-_NEVER_IN_EFFECT: Final = ("cancelled", "draft", "proposal", "option")
+NEVER_IN_EFFECT: Final = ("cancelled", "draft", "proposal", "option")
 
 
 class OrderLinks(Generic[EntryT]):
@@ -77,7 +78,7 @@ class OrderLinks(Generic[EntryT]):
 
     def _link_prior(self, order: Record[EntryT], chains: DisjointSets) -> None:
         prior = self._target(order, "priorPrescription")
-        if prior is None or order.has(*_NEVER_IN_EFFECT):
+        if prior is None or order.has(*NEVER_IN_EFFECT):
             return
         if not _is_same_medication(order, prior):
             self.switches.append((order, prior))
@@ -119,4 +120,7 @@ def _leading_name(record: AnyRecord) -> str:
 
 def _is_same_medication(first: AnyRecord, second: AnyRecord) -> bool:
     # Drug tables are not consulted, because a patient's device has none and must show the same list.
-    return not first.keys.isdisjoint(second.keys) or _leading_name(first) == _leading_name(second) != ""
+    return (
+        not medication_keys(first).isdisjoint(medication_keys(second))
+        or _leading_name(first) == _leading_name(second) != ""
+    )

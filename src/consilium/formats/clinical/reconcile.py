@@ -126,13 +126,14 @@ def group_records(
     records: Sequence[Record[EntryT]],
     qualifier: Callable[[AnyRecord], str] = lambda _: "",
     links: Iterable[tuple[AnyRecord, AnyRecord]] = (),
+    keys_of: Callable[[Record[EntryT]], set[str]] = lambda record: record.keys,
 ) -> list[list[Record[EntryT]]]:
     """Group the records that share a code or a name, or that are a pair in `links`. Their order is kept."""
     positive_records = [record for record in records if not absence_scope(record)]
     sets = DisjointSets()
     first_with_key: dict[tuple[str, str], AnyRecord] = {}
     for record in positive_records:
-        for key in record.keys:
+        for key in keys_of(record):
             sets.join(record, first_with_key.setdefault((qualifier(record), key), record))
     for record, linked_record in links:
         sets.join(record, linked_record)

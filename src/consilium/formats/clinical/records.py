@@ -108,6 +108,10 @@ class RecordedResource(Protocol):
     def recorded_ms(self) -> int:
         """The time of recording."""
 
+    @property
+    def is_patient_supplied(self) -> bool:
+        """Whether the patient or a representative wrote it."""
+
 
 EntryT = TypeVar("EntryT", bound=RecordedResource)
 

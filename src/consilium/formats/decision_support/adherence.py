@@ -7,7 +7,7 @@ Source: Pharmacy Quality Alliance (PQA), "Proportion of Days Covered". The treat
 the end of the measurement period. It must have at least 91 days, and two fills on different days. Overlapping fills are
 moved only if they share an ingredient of the measured class. The measure of diabetes medications excludes a patient who
 has received insulin. PQA's other exclusions, such as hospice care, select the population for a health plan's score, and
-are not applied here.
+are not applied here. If a prescriber stops or pauses a medication, the measure begins again with its next fill.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from datetime import date, timedelta
 from typing import Final, Literal, NamedTuple
 
 from consilium.formats import dates
+from consilium.formats.clinical.decisions import asserted_date
 from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from consilium.formats.decision_support.cards import Card, ChartRecord, Rule
 from consilium.formats.decision_support.chart import Chart
@@ -104,9 +105,20 @@ def measure(
             fills_by_medication[medication].setdefault(fill, set()).add(ingredient)
     unidentified_records = {fill.record for fill in fills if not fill.drug.substances}
     has_insulin = any(_is_insulin(fill.drug) for fill in fills)
+    interruptions = _interruptions(chart, last_day)
     results = []
     for medication, ingredients_by_fill in sorted(fills_by_medication.items()):
-        result = _measure_medication(medication, ingredients_by_fill, last_day)
+        counted_fills = {
+            fill: names for fill, names in ingredients_by_fill.items() if fill.record not in interruptions
+        }
+        if counted_fills:
+            result = _measure_medication(medication, counted_fills, last_day)
+        else:
+            records = tuple(fill.record for fill in ingredients_by_fill)
+            day = max(interruptions[record] for record in records)
+            result = Adherence(
+                medication, "not-measurable", records, f"A prescriber stopped or paused it on {day}."
+            )
         if medication == _DIABETES_MEDICATIONS and has_insulin:
             reason = (
                 "The measure excludes patients who use insulin, which may have replaced these medications."
@@ -144,6 +156,19 @@ def names_medication(text: str) -> bool:
     """Return whether a text mentions a listed substance or a drug class. This call blocks."""
     drug = identify_medication(Fact(Concept(names=(text,))))
     return bool(drug.named_classes) or any(substance.is_listed for substance in drug.substances)
+
+
+def _interruptions(chart: Chart, last_day: date) -> dict[ChartRecord, date]:
+    """Return the dispenses after which a prescriber stopped or paused their medication, each with that day."""
+    decisions = chart.medication_list.decisions
+    return {
+        record.entry: day
+        for record in chart.medication_records
+        if record.type == "MedicationDispense"
+        for decision in reversed(decisions.after(record))
+        if decisions.kind(decision) in ("stop", "pause")
+        and (day := asserted_date(decision).start.date()) <= last_day
+    }
 
 
 def _measure_medication(

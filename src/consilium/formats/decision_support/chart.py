@@ -4,15 +4,24 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import UTC, date, datetime, time
+from datetime import date
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from consilium.formats.clinical.medications import MedicationGroup, group_medications, read_medications
+from consilium.formats.clinical.medications import (
+    MedicationGroup,
+    MedicationList,
+    medication_list,
+    read_medications,
+)
 from consilium.formats.clinical.order_links import OrderLinks
-from consilium.formats.clinical.records import Finder, Record
+from consilium.formats.clinical.records import Record
+from consilium.formats.decision_support import built_in
 from consilium.formats.decision_support.cards import ChartRecord
+from consilium.formats.decision_support.diagnoses import current_diagnoses
+from consilium.formats.decision_support.dose_forms import Site, site_of
 from consilium.formats.decision_support.phenotypes import GeneResult, read_diagnosis, read_result
+from consilium.formats.decision_support.results import Result, recent_results
 from consilium.formats.decision_support.rules import Rules
 from consilium.formats.decision_support.substances import (
     IdentifiedDrug,
@@ -25,7 +34,7 @@ from consilium.formats.decision_support.substances import (
 )
 from consilium.formats.decision_support.vocabulary import vocabulary, words
 from consilium.formats.fhir import values
-from consilium.formats.fhir.display import ClinicalDate
+from consilium.formats.fhir.display import whole_day
 from consilium.formats.fhir.partly_converted import unconverted_text
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth
@@ -84,6 +93,19 @@ class Medication(NamedTuple):
     record: ChartRecord | None = None
     is_certain: bool = True
     orders: tuple[Resource, ...] = ()
+    site: Site = "systemic"
+
+    @property
+    def acts_on_surface(self) -> bool:
+        """Whether it acts only on the skin, the eye or the ear."""
+        return self.site == "surface" and not any(
+            built_in.ALWAYS_ABSORBED in ingredient.labels for ingredient in built_in.ingredients(self.drug)
+        )
+
+    @property
+    def is_reported(self) -> bool:
+        """Whether the patient or a representative wrote its record."""
+        return self.record is not None and self.record.is_patient_supplied
 
     @property
     def records(self) -> tuple[ChartRecord, ...]:
@@ -126,35 +148,64 @@ class Chart:
                 allergen = identify_allergen(concept_fact(concept, self.rules.tables))
                 may_be_drug = _may_be_drug(resource, allergen)
                 if may_be_drug or resource.get("resourceType") != "Condition":
-                    is_certain = certainty is Truth.YES and record.is_confirmed
+                    is_certain = record.is_patient_supplied or (
+                        certainty is Truth.YES and record.is_confirmed
+                    )
                     allergies.append(Allergy(record, allergen, is_certain, may_be_drug))
         return allergies
 
     @cached_property
+    def medication_list(self) -> MedicationList[ChartRecord]:
+        """The list that the chart shows, which follows from the confirmed records and the patient's reports."""
+        return self._list_of(is_confirmed=True)
+
+    @cached_property
+    def _references(self) -> References:
+        return References(record.resource for record in self.of_types("Medication", *MEDICATIONS))
+
+    @cached_property
+    def medication_records(self) -> list[Record[ChartRecord]]:
+        """All valid medication records, whether confirmed or not, newest first."""
+        return read_medications(self.of_types(*MEDICATIONS), self._find, whole_day(self.today))
+
+    def _find(self, url: str) -> Resource | None:
+        return self._references.resolve({"reference": url}, {})
+
+    def _list_of(self, *, is_confirmed: bool) -> MedicationList[ChartRecord]:
+        records = [
+            record
+            for record in self.medication_records
+            if (record.entry.is_confirmed or _is_report(record.entry)) == is_confirmed
+        ]
+        return medication_list(records, self._find, whole_day(self.today), is_confirmed=is_confirmed)
+
+    def drug_of(self, resource: Resource) -> IdentifiedDrug:
+        """Identify the medicine of one of the chart's medication records."""
+        return identify_medication(product_fact(resource, self._references, self.rules.tables))
+
+    @cached_property
     def medications(self) -> list[Medication]:
         """The medication list, and what the patient may be taking besides, newest record first."""
-        references = References(
-            record.resource for record in self.of_types("Medication", "MedicationRequest")
-        )
-        now = ClinicalDate(self.today.isoformat(), datetime.combine(self.today, time(), UTC))
-
-        def find(url: str) -> Resource | None:
-            return references.resolve({"reference": url}, {})
-
-        records = read_medications(self.of_types(*MEDICATIONS), find, now)
-        links = OrderLinks(records, find)
+        links = OrderLinks(self.medication_records, self._find)
         medications: list[Medication] = []
         drugs_by_order: dict[Record[ChartRecord], IdentifiedDrug] = {}
-        for group, own_links in _groups(records, find, now):
+        # An unconfirmed record must not replace an order, so those records form a list of their own.
+        lists = (self.medication_list, self._list_of(is_confirmed=False))
+        for group, own_links in ((group, own_list.links) for own_list in lists for group in own_list.groups):
             drugs: list[IdentifiedDrug] = []
             for record, is_certain in self._taken_records(group, own_links):
-                drug = identify_medication(product_fact(record.resource, references, self.rules.tables))
+                drug = self.drug_of(record.resource)
                 ordered_drug = drugs_by_order.get(links.order_of(record))
                 is_listed = record in group.shown and ordered_drug is None
                 if is_listed or _adds_substance(drug, [*drugs, ordered_drug] if ordered_drug else drugs):
                     drugs.append(drug)
                     drugs_by_order.setdefault(links.order_of(record), drug)
-                    orders = tuple(order.resource for order in links.orders_since(record))
+                    # A prescription that follows a decision renews the orders for which the decision stands.
+                    is_decision = self.medication_list.decisions.kind(record)
+                    orders = tuple(
+                        order.resource
+                        for order in (group.records if is_decision else links.orders_since(record))
+                    )
                     is_confirmed = is_certain and record.entry.is_confirmed
                     medications.append(Medication(record.resource, drug, record.entry, is_confirmed, orders))
         return sorted(medications, key=lambda medication: -medication.records[0].recorded_ms)
@@ -167,16 +218,31 @@ class Chart:
         An example of the latter is a supply that ran out last week.
         """
         current_records = dict.fromkeys((*group.shown, *group.current))
+        decisions = self.medication_list.decisions
         for record in current_records:
+            if decisions.superseding(record):
+                continue
             is_paused = record.has("on-hold")
             yield record, not is_paused and occurred(_without_conversion_mark(record.entry)) is Truth.YES
         for record in group.records:
+            if decisions.kind(record) or decisions.superseding(record):
+                continue
             if record in current_records or (
                 record.type == "MedicationRequest" and links.is_refilled(record)
             ):
                 continue
             if (certainty := is_current(_without_conversion_mark(record.entry), self.today)) is not Truth.NO:
                 yield record, certainty is Truth.YES and record.type == "MedicationAdministration"
+
+    @cached_property
+    def results(self) -> dict[str, list[Result]]:
+        """The newest recent results of each test that the built-in rules name."""
+        return recent_results(self.of_types("Observation"), self.of_types("Patient"), self.today)
+
+    @cached_property
+    def diagnoses(self) -> dict[str, list[ChartRecord]]:
+        """The records of each diagnosis that the built-in rules name."""
+        return current_diagnoses(self.of_types("Condition"), self.of_types("Observation"), self.today)
 
     @cached_property
     def gene_results(self) -> list[GeneResult]:
@@ -200,18 +266,13 @@ class Chart:
             fact = product_fact(order, supplied_references, self.rules.tables)
             if not fact.is_complete:
                 fact = max(fact, product_fact(order, chart_references, self.rules.tables), key=_is_resolved)
-            draft_medications.append(Medication(order, identify_medication(fact)))
+            site = site_of(order, supplied_references, self.rules.tables)
+            draft_medications.append(Medication(order, identify_medication(fact), site=site))
         return draft_medications
 
 
-def _groups(
-    records: Sequence[Record[ChartRecord]], find: Finder, now: ClinicalDate
-) -> Iterator[tuple[MedicationGroup[ChartRecord], OrderLinks[ChartRecord]]]:
-    """Group the confirmed records and then the others, because an unconfirmed record must not replace an order."""
-    for is_confirmed in (True, False):
-        selected_records = [record for record in records if record.entry.is_confirmed == is_confirmed]
-        links = OrderLinks(selected_records, find)
-        yield from ((group, links) for group in group_medications(selected_records, links, now))
+def _is_report(record: ChartRecord) -> bool:
+    return record.is_patient_supplied and record.resource.get("resourceType") == "MedicationStatement"
 
 
 def _adds_substance(drug: IdentifiedDrug, known_drugs: Sequence[IdentifiedDrug]) -> bool:

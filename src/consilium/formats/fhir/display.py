@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any, Final
 
@@ -86,6 +86,11 @@ class ClinicalDate:
             return self.start < other.start
         length = min(len(self.iso), len(other.iso))
         return self.iso[:length] < other.iso[:length]
+
+
+def whole_day(day: date) -> ClinicalDate:
+    """Return a calendar day as a clinical date without a time."""
+    return ClinicalDate(day.isoformat(), datetime(day.year, day.month, day.day, tzinfo=UTC))
 
 
 def clinical_date(value: Any) -> ClinicalDate | None:

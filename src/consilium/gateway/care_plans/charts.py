@@ -123,6 +123,7 @@ def _evaluate(chart: ReadableChart, today: date) -> list[Plan]:
         today,
         is_complete=not chart.general_gaps,
         is_hidden=lambda concept: not chart.has_all_sensitive and is_sensitive_concept(concept),
+        has_orders=chart.has_orders,
     )
 
     def plan_of(record: ChartRecord) -> Plan:

@@ -188,7 +188,7 @@ def _reminder_days(plan: Plan, today: date) -> Iterator[int]:
             is_open = occurrence is activity.current or occurrence.due > today
             # A patient who has supplied the result needs no reminder, but one who had an unrelated visit does.
             is_supplied = occurrence.record is not None and not occurrence.record.is_confirmed
-            if is_open and occurrence.status != "completed" and not is_supplied:
+            if is_open and occurrence.status not in ("completed", "not-prescribed") and not is_supplied:
                 yield occurrence.due.toordinal() - LEAD_DAYS
                 yield occurrence.due.toordinal() + progress.GRACE_DAYS + 1
 

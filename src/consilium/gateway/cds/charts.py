@@ -60,6 +60,7 @@ class ReadableChart:
     has_general_consent: bool = False
     """Whether each account's consents cover its general records, apart from any that the patient has withheld."""
     is_excerpt: bool = False
+    has_orders: bool = True
     """Whether the chart may lack the types that the requester did not name."""
     merged_only: frozenset[bytes] = frozenset()
     """The accounts that only a staff merge connects. Nothing that is stored for the patient may derive from them."""
@@ -218,7 +219,8 @@ class ChartSource:
             if details
             else await scope_of(requester.session, requester.purpose, patient, wait=False)
         )
-        relevant_entries = open_chart.of_types(self._resource_types)
+        resource_types = _with_orders(requester, self._resource_types)
+        relevant_entries = open_chart.of_types(resource_types)
         withheld_disclosures = await gate.withheld(
             requester,
             [
@@ -243,7 +245,7 @@ class ChartSource:
         is_general_readable = all(may_read_general(requester, name) for name in unreadable_types)
         sensitive_gap = gaps[-1] if unreadable_types and is_general_readable else ""
         rules, today = await self.rules(), dates.day_of(requester.session.clock_ms)
-        cache_key = (rules, today, excluded_entries)
+        cache_key = (rules, today, excluded_entries, resource_types)
         cached_chart = open_chart.index.get((_CACHE_KEY, self._resource_types))
         if cached_chart is None or cached_chart[0] != cache_key:
             entries = await asyncio.to_thread(
@@ -278,6 +280,7 @@ class ChartSource:
             has_general_consent=scope.has_general_consent and not is_own_only,
             is_excerpt=bool(open_chart.only_types),
             merged_only=merged_only,
+            has_orders=may_read_general(requester, "MedicationRequest"),
         )
 
     async def rules(self) -> Rules:
@@ -351,3 +354,12 @@ def _combined(charts: Sequence[ReadableChart], gaps: Sequence[str]) -> ReadableC
 
 def _has_url(extension: object, url: str) -> bool:
     return isinstance(extension, dict) and extension.get("url") == url
+
+
+def _with_orders(requester: FhirRequester, types: tuple[str, ...]) -> tuple[str, ...]:
+    """Add orders and stops to dispenses, if the requester may read them. One who may not still gets an answer."""
+    order_types = ("MedicationRequest", "MedicationStatement") if "MedicationDispense" in types else ()
+    return (
+        *types,
+        *(name for name in order_types if name not in types and may_read_general(requester, name)),
+    )

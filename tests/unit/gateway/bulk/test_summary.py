@@ -212,7 +212,7 @@ def test_a_result_shows_its_value(value: dict[str, Any], expected: str):
     ],
 )
 def test_a_drug_table_matches_a_brand_with_its_substance(name, elements, contradiction):
-    drugs = b"rxcui,name,ingredients\n1,warfarin sodium 5 MG Oral Tablet [Jantoven],warfarin;rxnorm|11289\n"
+    drugs = b"rxcui,name,ingredients\n1,warfarin sodium 5 MG Oral Tablet [Orfarin],warfarin;rxnorm|11289\n"
     order = {
         "resourceType": "MedicationRequest",
         "status": "active",
@@ -220,7 +220,7 @@ def test_a_drug_table_matches_a_brand_with_its_substance(name, elements, contrad
         "authoredOn": "2025-01-01",
     }
     orders = [
-        {**order, "medicationCodeableConcept": {"text": "Jantoven 5 mg"}},
+        {**order, "medicationCodeableConcept": {"text": "Orfarin 5 mg"}},
         {**order, "medicationCodeableConcept": {"text": name}, **elements},
     ]
     assert contradiction not in words(section(a_summary(*orders), MEDICINES))

@@ -5,6 +5,7 @@ export default {
   "plans.status.due": "Fällig",
   "plans.status.overdue": "Überfällig",
   "plans.status.missed": "Versäumt",
+  "plans.status.not-prescribed": "Derzeit nicht verordnet",
   "plans.status.unknown": "Unbekannt",
   "plans.choice.scheduled": "Geplant",
   "plans.choice.completed": "Abgeschlossen",

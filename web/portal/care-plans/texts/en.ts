@@ -5,6 +5,7 @@ export default {
   "plans.status.due": "Due",
   "plans.status.overdue": "Overdue",
   "plans.status.missed": "Missed",
+  "plans.status.not-prescribed": "Not currently prescribed",
   "plans.status.unknown": "Unknown",
   "plans.choice.scheduled": "Planned",
   "plans.choice.completed": "Completed",

@@ -10,7 +10,7 @@ from consilium.formats import dates
 
 ROLES: Final[tuple[DemoRole, ...]] = ()
 STARTED_DAYS_AGO: Final = 185
-"""The plan begins just before her last visit to St. Anna, and her third supply of amlodipine is due now."""
+"""The plan begins just before her last visit to St. Anna. It asks her to collect amlodipine once that is prescribed."""
 
 
 async def seed(demo: DemoNetwork) -> None:

@@ -24,8 +24,8 @@ from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import references
 from consilium.formats.terminology import Tables
 from consilium.gateway.bulk.summary.ips_rules import disallowed_entries, with_required_elements
-from consilium.gateway.bulk.summary.narrative_text import author_text, content_text, date_text
-from consilium.gateway.bulk.summary.sections import PopulatedSection, Section, populate_sections
+from consilium.gateway.bulk.summary.narrative_text import author_text, content_text, date_text, review_text
+from consilium.gateway.bulk.summary.sections import MEDICINES, PopulatedSection, Section, populate_sections
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core import partial_results
@@ -162,6 +162,8 @@ def _section(
         f"<p><b>Contradiction:</b> {_escaped(contradiction)}</p>"
         for contradiction in populated_section.contradictions
     )
+    if section is MEDICINES and (review := review_text(chart)):
+        notes += f"<p>{_escaped(review)}</p>"
     if section.code in _DECLINABLE_SECTIONS:
         notes += f"<p>{INCOMPLETE_NOTICE}</p>"
     if not populated_section.entries:

@@ -6,10 +6,13 @@ from typing import Any, Final
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.formats.clinical.courses import may_have_ended
+from consilium.formats.clinical.decisions import is_review
 from consilium.formats.clinical.records import dosage_steps, modifier_urls, status_text
 from consilium.formats.fhir.display import (
     ClinicalDate,
+    clinical_date,
     concept_text,
+    date_at,
     join,
     mapping,
     qualified,
@@ -56,6 +59,9 @@ def content_text(record: Record, chart: OpenChart, now: ClinicalDate) -> str:
     for reference in select(resource, "result") + select(resource, "hasMember"):
         details.append(_member_text(resolve(resource, reference, chart), reference, chart))
     details += [text(resource.get("conclusion")), *map(concept_text, select(resource, "conclusionCode"))]
+    details += [
+        f"Reason: {reason}" for reason in map(concept_text, select(resource, "statusReason")) if reason
+    ]
     notes = map(text, select(resource, "note.text"))
     details += [
         f"Note: {note}" for note in notes if note not in ("", warning_text(unconverted_text(resource)))
@@ -84,6 +90,7 @@ def warnings(record: Record, now: ClinicalDate) -> list[str]:
         and resource.get("doNotPerform") not in (None, False, "false")
         and "Do not perform",
         warning_text(unconverted_text(resource)),
+        resource_type == "MedicationDispense" and "Only a dispense is recorded. Current use is unknown",
         "High risk" if resource.get("criticality") == "high" else is_severe and "Severe reaction",
         *(status_text(status) for status in record.statuses if status not in usual_statuses),
         is_not_order and f"{intent.capitalize()}, not an order",
@@ -97,6 +104,22 @@ def warnings(record: Record, now: ClinicalDate) -> list[str]:
         and f"This record has an extension or rule that may change its meaning ({modifiers}). Read the source.",
     ]
     return [warning for warning in possible_warnings if isinstance(warning, str) and warning]
+
+
+def review_text(chart: OpenChart) -> str:
+    """Say who last reviewed the medication list and when, or return an empty string."""
+    reviews = [
+        entry
+        for entry in chart.of_types(["List"])
+        if entry.confirmed and not entry.is_patient_supplied and is_review(entry.resource)
+    ]
+    if not reviews:
+        return ""
+    review = max(reviews, key=lambda entry: entry.recorded_ms)
+    date = clinical_date(review.resource.get("date")) or date_at(review.recorded_ms)
+    return (
+        f"{recorded_name(review.resource.get('source')) or 'A clinician'} reviewed this list on {date.day}."
+    )
 
 
 def author_text(record: Record, chart: OpenChart, names: Names = NO_NAMES) -> str:

@@ -14,7 +14,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from consilium.formats.clinical.medications import reconcile_medications
+from consilium.formats.clinical.decisions import Decisions
+from consilium.formats.clinical.medication_conflicts import reconcile_medications
+from consilium.formats.clinical.order_links import OrderLinks
 from consilium.formats.clinical.reconcile import Reconciled, absence_scope, has_no_information, is_in_effect
 from consilium.formats.clinical.records import Finder, fold, newest_first, read_record
 from consilium.formats.fhir.display import ClinicalDate, date_at
@@ -184,9 +186,10 @@ def _required_section(
 _ALLERGIES: Final = _required_section(
     "48765-2", "Allergies and intolerances", ["AllergyIntolerance"], reconciliation.allergies
 )
+MEDICINES: Final = _required_section("10160-0", "Medicines", MEDICATIONS, reconcile_medications)
 SECTIONS: Final = (
     _ALLERGIES,
-    _required_section("10160-0", "Medicines", MEDICATIONS, reconcile_medications),
+    MEDICINES,
     _required_section("11450-4", "Problems", ["Condition"], reconciliation.problems),
     Section("104605-1", "Alerts", _is_alert, shown_max=None),
     Section("42348-3", "Advance directives", _is_directive, shown_max=None),
@@ -229,7 +232,14 @@ def populate_sections(
         for record in records
         if record.entry.confirmed and id(record.resource) not in stated_device_ids
     ]
-    unconfirmed_records = [record for record in records if not record.entry.confirmed]
+    medication_records = [record for record in confirmed_records if record.type in MEDICATIONS]
+    decisions = Decisions(medication_records, OrderLinks(medication_records, find), find)
+    unconfirmed_records = [
+        record
+        for record in records
+        if not record.entry.confirmed
+        and not (record.type in MEDICATIONS and not record.is_prohibition and decisions.superseding(record))
+    ]
     return [
         _populate_section(section, confirmed_records, now, find) for section in SECTIONS
     ], _populate_section(_UNCONFIRMED_SECTION, unconfirmed_records, now, find)
