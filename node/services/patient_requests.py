@@ -118,7 +118,9 @@ class PatientRequests:
         if wait_s:
             raise Refused("notices.too_many", f"try again in {math.ceil(wait_s)} seconds")
         record_ids = tuple(map(bytes.fromhex, body.records))
-        notice = member_notices.Notice(sender, body.kind, patient, bytes.fromhex(body.subject), record_ids)
+        notice = member_notices.Notice(
+            sender, body.kind, patient, bytes.fromhex(body.subject), record_ids, event_ms=body.event_ms
+        )
         database = self._database()
         database.prepare(member_notices.SCHEMA)
         with database.write() as transaction:

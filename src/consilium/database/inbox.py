@@ -30,6 +30,10 @@ Kind = Literal[
     "declined",
     "overdue-order",
     "overdue-referral",
+    "medication-stop",
+    "medication-pause",
+    "medication-resume",
+    "medication-change",
 ]
 State = Literal["waiting", "open", "done"]
 Change = Literal["", "corrected", "withdrawn", "outdated", "erased"]

@@ -51,6 +51,7 @@ class Notice(msgspec.Struct, frozen=True):
     """A notice. `member` is its addressee in the outbox, and its sender once it is received.
 
     `subject` is the id of what it is about, and `records` are the ids of the records that the addressee should know.
+    Notices can overtake each other, so `event_ms` gives the time of the event if its order matters.
     """
 
     member: bytes
@@ -60,6 +61,7 @@ class Notice(msgspec.Struct, frozen=True):
     records: tuple[bytes, ...] = ()
     queued_ms: int = 0
     attempts: int = 0
+    event_ms: int = 0
 
 
 def send(transaction: DatabaseTransaction, notice: Notice, due_ms: int) -> None:
@@ -118,10 +120,16 @@ def finish(transaction: DatabaseTransaction, notice: Notice) -> bool:
     )
 
 
+def finish_unchanged(transaction: DatabaseTransaction, notice: Notice) -> bool:
+    """Delete a notice as `finish` does, unless a later one has been added to it since the caller read it."""
+    return _find(transaction, RECEIVED, notice) == notice and finish(transaction, notice)
+
+
 def _merged(transaction: DatabaseTransaction, table: sa.Table, notice: Notice) -> Notice:
     earlier = _find(transaction, table, notice)
     record_ids = dict.fromkeys((*(earlier.records if earlier else ()), *notice.records))
-    return replace(notice, records=tuple(record_ids)[-NOTICE_RECORDS_MAX:])
+    event_ms = max(notice.event_ms, earlier.event_ms if earlier else 0)
+    return replace(notice, records=tuple(record_ids)[-NOTICE_RECORDS_MAX:], event_ms=event_ms)
 
 
 def _find(transaction: DatabaseTransaction, table: sa.Table, notice: Notice) -> Notice | None:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         typed_dates,
         views,
     )
+    from consilium.formats.clinical import decision_records
     from consilium.formats.clinical.exported_chart import ListedMedication, list_medications
     from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
     from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
@@ -109,6 +110,7 @@ __all__ = [
     "currency_code",
     "dates",
     "day_of",
+    "decision_records",
     "decision_support",
     "digits_of",
     "dosage_text",
@@ -163,6 +165,10 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "read_table",
     ),
     "csv_writer": ("escape_formula", "unescape_formula", "write"),
+    "decision_records": (
+        *("MedicationGroup", "Record", "asserted_ms", "current_among"),
+        *("decision", "dosage_steps", "review", "substance_key"),
+    ),
     "dates": ("EPOCH", "day_of", "format_instant", "parse", "parse_datetime", "parse_day", "to_ms"),
     "decision_support": (
         "Card",

@@ -102,6 +102,8 @@ class ImportDriver:
                 )
         if self._needs_comparison(job):
             await self._revisions.resolve(patient, changes, class_map, run.erase if run else None)
+        if run and not _is_by_part2_programme(prepared):
+            await self._revisions.place_decisions(patient, changes)
         if journal:
             await journal.before_writing(job, prepared, changes)
         if changes.payloads:
@@ -246,6 +248,13 @@ class ImportDriver:
             self._recorder, write, patient, source_digest, changes, old_ids_by_new_id, resumed_bundle_id
         )
         return import_result, len(old_ids_by_new_id)
+
+
+def _is_by_part2_programme(prepared: Prepared) -> bool:
+    """Return whether the law makes the records sensitive because of their author, whatever they are about."""
+    return any(
+        reason.rule == "author" for classification in prepared.classified for reason in classification.reasons
+    )
 
 
 def _only_creates(job: ChartImport) -> bool:

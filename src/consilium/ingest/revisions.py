@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -28,6 +29,8 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
+from consilium.formats.clinical.decisions import DECISION, decision_of
+from consilium.formats.fhir.values import parts, text
 from consilium.ingest.classification.classifier import classify, is_withheld_by_label
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.links import SourcedResource, links_of
@@ -40,6 +43,8 @@ from consilium.ingest.payloads import FHIR_JSON
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.withdrawn_versions import RESTRICTED_LABEL, withdrawn
 from consilium.ledger.state import StateReader
+
+_CHART_REFERENCE: Final = re.compile(r"[A-Za-z]+/([0-9a-f]{32})")
 
 Eraser = Callable[[bytes, Sequence[bytes]], Awaitable[None]]
 """Requests the erasure of a patient's records."""
@@ -144,6 +149,23 @@ class RevisionResolver:
                 # `records correct` or an earlier release used the last version number, so only the id links the chains.
                 del changes.corrected[fingerprint.record]
                 changes.rename(fingerprint.record, counterpart(predecessor.identifier))
+
+    async def place_decisions(self, patient: bytes, changes: DeduplicationResult) -> None:
+        """Put each medication decision in the compartments of the record that it is about.
+
+        Whoever may read an order may then read its stop, even if the institution does not know which category each
+        compartment has. A decision keeps its own classification if the ledger does not have that record yet.
+        """
+        for position, payload in enumerate(changes.payloads):
+            if payload.header.resource_type != "MedicationStatement" or DECISION.encode() not in payload.raw:
+                continue
+            resource = parse(payload.raw)
+            for link in parts(resource.get("derivedFrom")) if decision_of(resource) else ():
+                match = _CHART_REFERENCE.fullmatch(text(link.get("reference")))
+                if match and (medicine := await self._predecessor(patient, bytes.fromhex(match[1]))):
+                    compartments = (medicine.record.compartment, *medicine.record.also)
+                    changes.payloads[position] = replace(payload, compartments=compartments)
+                    break
 
     async def _copy(
         self, patient: bytes, copy: RecordCopy, classes: tuple[int, ...], changes: DeduplicationResult

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 from consilium import sdk
 from consilium.appkit import filing
+from consilium.applications.prescription import client as prescription
 from consilium.applications.questions.tests import risk_fixtures
 from consilium.applications.rewards.database import goals as reward_goals
 from consilium.applications.rewards.database.schema import SCHEMA as REWARDS
@@ -227,6 +228,45 @@ async def follow_plan(hospital, actor, patient):
 async def measure_adherence(hospital, actor, patient):
     reply = accepted(await actor.http.get(f"/apps/prescription/adherence?patient={patient.id}"))
     return not reply.json["unknown_reason"]
+
+
+async def order_medicines(hospital):
+    """Accredit the clinician, and return the references of two orders for each patient, by patient id and name."""
+    until_ms, service = hospital.institution.clock_ms + 30 * DAY_MS, hospital.callers["service"]
+    for prescriber in (hospital.institution, hospital.wallets["clinician"]):
+        await prescription.accredit(hospital.other_institution, prescriber.identity, "prescribe", until_ms)
+
+    async def write(patient, name):
+        request = {"resourceType": "MedicationRequest", "status": "active", "intent": "order"}
+        request |= {"medicationCodeableConcept": {"text": name}, "subject": subject(patient)}
+        reply = accepted(await service.post("/fhir/MedicationRequest", request))
+        await hospital.gateway.anchored(service, reference := f"MedicationRequest/{reply.json['id']}")
+        return (patient.id, name), reference
+
+    patients = [patient for state, patient in hospital.patients.items() if state != "erased"]
+    names = ("Cetirizine", "Dolutegravir")
+    return dict(await asyncio.gather(*(write(patient, name) for patient in patients for name in names)))
+
+
+async def stop_medicine(name, hospital, actor, patient):
+    references = await once(hospital, "medicines", partial(order_medicines, hospital))
+    body = {
+        "patient": patient.id,
+        "record": references.get((patient.id, name), ""),
+        "kind": "stop",
+        "reason": "Rash",
+    }
+    return accepted(await actor.http.post("/apps/prescription/decisions", body))
+
+
+ATTEMPTS["Stop a medicine"] = partial(stop_medicine, "Cetirizine")
+ATTEMPTS["Stop an HIV medicine"] = partial(stop_medicine, "Dolutegravir")
+
+
+@attempt("Review the medicines")
+async def review_medicines(hospital, actor, patient):
+    await once(hospital, "medicines", partial(order_medicines, hospital))
+    return accepted(await actor.http.post("/apps/prescription/reviews", {"patient": patient.id}))
 
 
 async def adopt_risk_model(hospital):

@@ -16,6 +16,7 @@ import { PURPOSES } from "../work/asking.js";
 import { idIn, remembered } from "../work/chart-source.js";
 import "../work/note.js";
 import { entitle } from "../work/patient.js";
+import { allergyConfirmation } from "./allergy-confirmation.ts";
 import type { KnownIdentity } from "./banner.ts";
 import type { PortalChart, PortalItem } from "./context.ts";
 import "./decision-support.ts";
@@ -34,7 +35,7 @@ class ClinicianPage extends Part implements ChartPage {
   #source: ClinicianSource | null = null;
   /** The name under which the patient was last added to the handover list. */
   #attendedName: string | null = null;
-  #chartName = "";
+  chart: PortalChart | null = null;
   /** It is null if this is the reader's first visit, and undefined until the gateway has answered. */
   #lastVisitMs: number | null | undefined;
   #inboxRecordIds: string[] = [];
@@ -57,7 +58,7 @@ class ClinicianPage extends Part implements ChartPage {
   set patient(_ignored: string) {}
 
   get patientName(): string {
-    return this.#chartName || (remembered(this.shift, this.patient)?.name ?? "");
+    return this.chart?.banner.name || (remembered(this.shift, this.patient)?.name ?? "");
   }
 
   get encounter(): object | null {
@@ -77,7 +78,7 @@ class ClinicianPage extends Part implements ChartPage {
 
   async #extend(): Promise<void> {
     const { extensions, error } = await loadExtensions(this).catch((failure: unknown) => ({ extensions: [], error: failure }));
-    [this.#extensions, this.#extensionError] = [extensions, error];
+    [this.#extensions, this.#extensionError] = [[...extensions, allergyConfirmation(this)], error];
     this.#itemActions = (item) => this.#extensions.map((extension) => extension.itemActions?.(item));
     this.requestUpdate();
   }
@@ -122,7 +123,7 @@ class ClinicianPage extends Part implements ChartPage {
   }
 
   #described = ({ detail }: CustomEvent<PortalChart>): void => {
-    this.#chartName = detail.banner.name;
+    this.chart = detail;
     this.requestUpdate();
   };
 
@@ -141,14 +142,14 @@ class ClinicianPage extends Part implements ChartPage {
       ({ id, label: t(`chart.${id}`), isHidden: note.isHidden, panel: () => html`<cs-new-entry .chart=${this} .panel=${id}></cs-new-entry>` }));
     const added = this.#extensions.flatMap((extension) => extension.actions?.() ?? []);
     const plans: ChartAction = {
-      id: "plans", label: t("chart.plans"), isHidden: true,
+      id: "plans", label: t("chart.plans"), isHidden: true, hasLink: true,
       panel: () => html`<cs-plan-panel .chart=${this} .canPrescribe=${added.some(({ id }) => id === "prescribe")}></cs-plan-panel>`,
     };
     const cards: ChartAction = {
-      id: "cards", label: t("chart.cards"), isHidden: true, panel: () => html`<cs-decision-support .chart=${this}></cs-decision-support>`,
+      id: "cards", label: t("chart.cards"), isHidden: true, hasLink: true, panel: () => html`<cs-decision-support .chart=${this}></cs-decision-support>`,
     };
     const following: ChartAction = {
-      id: "following", label: t("chart.following"), isHidden: true, panel: () => html`<cs-following-panel .chart=${this}></cs-following-panel>`,
+      id: "following", label: t("chart.following"), isHidden: true, hasLink: true, panel: () => html`<cs-following-panel .chart=${this}></cs-following-panel>`,
     };
     // A role that shows only part of the chart cannot write to it, declare an emergency or use a wider consent.
     return [...(rolePurpose ? [] : [note, ...entries, plans, cards, following]), ...added];
@@ -178,12 +179,12 @@ class ClinicianPage extends Part implements ChartPage {
       ${successCallout(this.#confirmation, "chart-confirmation")}`;
   }
 
-  /** The banner has no room for another button, so links below it open the care plans, decision support and the followers. */
+  /** The banner has no room for another button, so links below it open further panels, such as the care plans. */
   #panelLinks(): unknown {
     if (!this.#actions().some(({ id, isHidden }) => id === "note" && !isHidden)) return nothing;
-    const link = (id: string, label: string): TemplateResult =>
+    const link = ({ id, label }: ChartAction): TemplateResult =>
       html`<button class="link" id="action-${id}" aria-expanded=${this.#panels.has(id)} @click=${() => this.openPanel(id)}>${label}</button>`;
-    return html`<div class="panel-links">${link("plans", t("chart.plans"))}${link("cards", t("chart.cards"))}${link("following", t("chart.following"))}</div>`;
+    return html`<div class="panel-links">${this.#actions().filter(({ hasLink }) => hasLink).map(link)}</div>`;
   }
 
   /** Renders the open panels. They are keyed and keep their order, so a video call continues while another panel opens. */

@@ -6,7 +6,7 @@ import applications from "consilium:applications";
 import { running } from "../areas.js";
 import type { ClinicianSource } from "../records/clinician-source.ts";
 import type { Shift } from "../shift/shift.js";
-import type { PortalItem } from "./context.ts";
+import type { PortalChart, PortalItem } from "./context.ts";
 
 /** The values with which a panel starts, such as the message that asked for a refill. */
 export type PanelValues = Readonly<Record<string, string>>;
@@ -15,6 +15,8 @@ export type PanelValues = Readonly<Record<string, string>>;
 export interface ChartPage {
   readonly shift: Shift;
   readonly source: ClinicianSource;
+  /** The chart as the page shows it, or null until it has loaded. */
+  readonly chart: PortalChart | null;
   /** The patient's account. */
   readonly patient: string;
   /** The name in the banner. It is empty if the institution does not know the name. */
@@ -35,6 +37,8 @@ export interface ChartAction {
   label: string;
   /** If true, the banner has no button, and only `openPanel` opens the panel. */
   isHidden?: boolean;
+  /** If true, a link under the banner opens the panel while the chart is readable. */
+  hasLink?: boolean;
   panel(values: PanelValues): unknown;
 }
 

@@ -3,6 +3,7 @@
 import { generalOf } from "../../client/consents.js";
 import { follow, pastEvents } from "../../client/events.js";
 import type { Session } from "../../client/session.js";
+import { decisionOf } from "../../clinical/decisions.ts";
 import { describeResource } from "../../clinical/index.ts";
 import { rolesFor } from "../family/relations.ts";
 import type { PatientContext } from "../parts/hooks.ts";
@@ -66,7 +67,8 @@ export function deliveredRecords(context: PatientContext, deliveries: Delivery[]
 /** Names some records, such as "HbA1c, Ramipril and more". */
 export function recordTitles(records: SourceRecord[]): string {
   const entries = records.filter(({ resource }) => !["Patient", "Provenance"].includes(resource.resourceType)).slice(0, DESCRIBED_MAX)
-    .map(({ resource }) => describeResource(resource, { locale: locale(), audience: "patient" }));
+    .map(({ resource }) => ({ ...describeResource(resource, { locale: locale(), audience: "patient" }), decision: decisionOf(resource) }));
+  for (const entry of entries.filter(({ decision }) => decision)) entry.title += ` (${(entry.decision === "change" ? entry.value : entry.status?.text) ?? ""})`;
   const titles = [...new Set(entries.filter((entry) => entry && entry.category !== "directory").map(({ title }) => title))];
   return listed(titles.length > TITLES_MAX ? [...titles.slice(0, TITLES_MAX), t("notices.more")] : titles);
 }

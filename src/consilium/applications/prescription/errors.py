@@ -164,6 +164,11 @@ NO_EARLIER_ORDER: Final = Refusal(
     "the refill request was not found.",
     "Name an order from the patient's chart, or write a new prescription.",
 )
+BAD_DECISION: Final = Refusal(
+    "prescription.bad_decision",
+    "The decision does not fit the medicine's present state, or its dosage is invalid.",
+    "Reload the medication list, and correct what the message names.",
+)
 UNKNOWN_DRAFT: Final = Refusal(
     "prescription.unknown_draft",
     "This institution has no draft with this id. It may have expired, or its patient may have been erased.",
@@ -174,6 +179,7 @@ REFUSALS: Final = declared(
     AGAINST_THE_RULES,
     NO_DRUG_TABLE,
     BAD_CODE,
+    BAD_DECISION,
     BAD_DOCUMENT,
     BAD_MEMBER,
     BAD_PERMIT,

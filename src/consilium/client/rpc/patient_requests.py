@@ -143,12 +143,13 @@ class NotificationSettings(msgspec.Struct, frozen=True):
     is_email_confirmed: bool
 
 
-class MemberNotice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class MemberNotice(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The body of `notices.send`. It has no clinical content, only the ids of its subject and of some records."""
 
     kind: Annotated[str, Meta(pattern=r"\A[a-z][a-z.-]{0,39}\Z")]
     subject: _Id
     records: Annotated[list[_Id], Meta(max_length=NOTICE_RECORDS_MAX)] = []
+    event_ms: Annotated[int, Meta(ge=0, le=2**53)] = 0
 
 
 class Accepted(msgspec.Struct, frozen=True):

@@ -56,7 +56,10 @@ async def _deliver(
     delivered = []
     for notice in notices:
         body = MemberNotice(
-            notice.kind, notice.subject.hex(), [record_id.hex() for record_id in notice.records]
+            notice.kind,
+            notice.subject.hex(),
+            [record_id.hex() for record_id in notice.records],
+            notice.event_ms,
         )
         try:
             async with asyncio.timeout(DELIVERY_TIMEOUT_S):

@@ -29,7 +29,7 @@ from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.gateway.writes.planning import WritePlanner
 from consilium.gateway.writes.requests import WriteRequest, WriteResult
 from consilium.gateway.writes.resolution import served_form
-from consilium.gateway.writes.role_checks import require_categories
+from consilium.gateway.writes.role_checks import require_categories, require_no_decision
 from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
 from consilium.gateway.writes.steps import Step, located_at, size_of
 from consilium.gateway.writes.store import (
@@ -126,6 +126,7 @@ class ResourceWriter:
     async def _commit(
         self, requester: FhirRequester, steps: Sequence[Step], validations: Sequence[ValidatedResource | None]
     ) -> list[WriteResult]:
+        require_no_decision(steps)
         if isinstance(requester.scopes, RoleScopes):
             await asyncio.to_thread(require_categories, requester.access, steps, self._table)
         has_subject = any(planned_step.record and not planned_step.is_shared for planned_step in steps)

@@ -12,6 +12,8 @@ from consilium.gateway.writes.steps import Step
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import has_author_choice
 from consilium.ingest.classification.table import Table
+from consilium.ingest.validation.reserved_records import RESERVED_REASON, is_reserved
+from consilium.ledger.errors import Refused
 
 
 def require_categories(access: Access, steps: Sequence[Step], table: Table) -> None:
@@ -41,6 +43,13 @@ def require_categories(access: Access, steps: Sequence[Step], table: Table) -> N
                 suggested_categories = _categories_of({**step.value, "meta": {}}, table)
                 if removed_categories := suggested_categories - new_categories - {GENERAL}:
                     access.require(OperationClass.RELEASE, step.kind, removed_categories)
+
+
+def require_no_decision(steps: Sequence[Step]) -> None:
+    """Raise Refused `policy.denied` if a write replaces or deletes a prescriber's medication decision or review."""
+    for step in steps:
+        if (step.deletes or step.record) and step.before and is_reserved(step.before.entry.resource):
+            raise Refused("policy.denied", RESERVED_REASON)
 
 
 def _categories_of(resource: Mapping[str, Any], table: Table) -> frozenset[int]:

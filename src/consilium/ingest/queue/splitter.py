@@ -23,6 +23,7 @@ from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import ValidatedResource, check
 from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.problems import Problem, refuse, shown
+from consilium.ingest.validation.reserved_records import PRESCRIBERS_SOURCE
 from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SourceVersion
 from consilium.ledger.errors import Refused
 
@@ -407,7 +408,7 @@ def _validate_batch(batch: IngestionBatch) -> dict[int, ValidatedResource]:
         ):
             validated = replace(earlier_validation, resource=resource)
         else:
-            validated = check(resource)
+            validated = check(resource, is_by_prescriber=batch.source == PRESCRIBERS_SOURCE)
         problems += validated.faults
         validated_resources[change_index] = validated
     if problems:

@@ -21,6 +21,7 @@ from consilium.ingest.readers.reader import Resource
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, RESOURCE_BYTES_MAX
 from consilium.ingest.validation.problems import Problem, shown
 from consilium.ingest.validation.references import ABOUT
+from consilium.ingest.validation.reserved_records import RESERVED_REASON, is_reserved
 from consilium.ingest.validation.structure import Findings, FoundReference, check_resource
 from consilium.ledger.errors import Refused
 
@@ -63,8 +64,12 @@ class ValidatedResource:
         return Problem(code, path, reason, full_url=self.resource.full_url, place=self.resource.place)
 
 
-def check(resource: Resource, *, is_stored: bool = False) -> ValidatedResource:
+def check(
+    resource: Resource, *, is_stored: bool = False, is_by_prescriber: bool = False
+) -> ValidatedResource:
     """Validate one resource. If it `is_stored`, a ledger has already accepted it, so it may contain a NUL character.
+
+    A new medication decision or review is valid only if it `is_by_prescriber`.
 
     Raises:
         Refused: `bundle.other_release` if it is from another FHIR release, because the whole document would be
@@ -98,6 +103,9 @@ def check(resource: Resource, *, is_stored: bool = False) -> ValidatedResource:
             raise Refused("bundle.other_release", f"{location}: this is FHIR {release}")
     if not is_stored and has_nul(resource.raw):
         validated.faults.append(validated.problem("bundle.invalid_resource", "", NUL_REASON))
+    if not (is_stored or is_by_prescriber) and is_reserved(parsed_json):
+        path = f"{resource_type}.extension"
+        validated.faults.append(validated.problem("bundle.invalid_resource", path, RESERVED_REASON))
     if findings.faults or findings.remarks:
         is_known = resource_type in resource_types() or resource_type in R4B_ONLY
         code = "bundle.invalid_resource" if is_known else "bundle.malformed"

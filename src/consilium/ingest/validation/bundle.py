@@ -33,6 +33,7 @@ from consilium.ingest.validation.patient_identifiers import (
 )
 from consilium.ingest.validation.problems import Problem, refuse, shown
 from consilium.ingest.validation.references import Node, reference_problems
+from consilium.ingest.validation.reserved_records import RESERVED_REASON, is_reserved
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ingest.validation.structure import FoundReference, check_element, check_resource
 from consilium.ledger.errors import Refused
@@ -324,7 +325,10 @@ def _resources(
     for entry in entries:
         resource = json_entries[entry.index]["resource"]
         findings = check_resource(resource)
-        for path, reason in findings.faults:
+        reserved_faults = (
+            [(f"{entry.resource_type}.extension", RESERVED_REASON)] if is_reserved(resource) else []
+        )
+        for path, reason in (*findings.faults, *reserved_faults):
             problems.append(Problem("bundle.invalid_resource", path, reason, entry.index, entry.full_url))
         references: Sequence[FoundReference] = findings.references
         nodes.append(Node(entry.index, entry.full_url, resource, references))

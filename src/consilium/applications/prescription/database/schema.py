@@ -1,4 +1,4 @@
-"""The tables of an institution's saved slips, drafts, deliveries and orders.
+"""The tables of an institution's saved slips, drafts, deliveries, orders and restrictions.
 
 A slip is encrypted under its patient's key if the institution knows the patient's account. A patient needs no account
 to get a prescription, and the institution's key encrypts those slips.
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.appkit import care, filing
+from consilium.appkit import care, filing, members
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 SCHEMA: Final = StoreSchema(
     "prescription",
     legacy="consilium.applications.prescription.database.legacy",
-    after=(filing.STORE, care.STORE),
+    after=(filing.STORE, care.STORE, *members.STORES),
 )
 SLIPS: Final = SCHEMA.table(
     "slips",
@@ -68,6 +68,14 @@ ORDERS: Final = SCHEMA.table(
     sa.Column("details", sa.LargeBinary, nullable=False),
     sa.Index("ix_prescription_orders_state", "state", "sent_ms"),
 )
+RESTRICTIONS: Final = SCHEMA.table(
+    "restrictions",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the order's id in the chart
+    patient_column(),
+    sa.Column("due_ms", sa.BigInteger, index=True),  # null once it has been applied
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    retainable=False,
+)
 
 
 @SCHEMA.before_erasure
@@ -107,3 +115,8 @@ def _add_deliveries_and_orders(operations: Operations, transaction: DatabaseTran
 def _index_orders_and_held_slips(operations: Operations, transaction: DatabaseTransaction) -> None:
     transaction.rebuild_indexes(ORDERS, "sent_ms")
     transaction.rebuild_indexes(SLIPS, "holder")
+
+
+@SCHEMA.migration
+def _add_restrictions(operations: Operations, transaction: DatabaseTransaction) -> None:
+    RESTRICTIONS.create(transaction.connection, checkfirst=True)

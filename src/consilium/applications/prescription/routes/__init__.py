@@ -11,6 +11,8 @@ from consilium.applications.prescription.model.drug_search import Product
 from consilium.applications.prescription.routes import (
     adherence,
     cancellations,
+    decision_effects,
+    decisions,
     ordering,
     pharmacy,
     prescriber,
@@ -21,6 +23,7 @@ from consilium.applications.prescription.routes.shared import Handler, collectin
 
 SWEEP_INTERVAL_S: Final = 600.0
 FOLLOW_INTERVAL_S: Final = 30.0
+DECISIONS_INTERVAL_S: Final = 2.0
 _FORBIDDEN: Final = (
     contract.NOT_ACCREDITED,
     contract.NOT_THE_HOLDER,
@@ -58,6 +61,7 @@ ROUTES: Final = Routes(
     jobs=(
         Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),
         Job("cancellations", FOLLOW_INTERVAL_S, cancellations.follow),
+        Job("decisions", DECISIONS_INTERVAL_S, decision_effects.run),
         Job("orders", SWEEP_INTERVAL_S, worklist.maintain),
     ),
     cards=adherence.cards,
@@ -139,6 +143,24 @@ ROUTES: Final = Routes(
             "prescribe",
             "Stop a prescription in a patient's chart, even if a pharmacy holds it or has dispensed it.",
             body=cancellations.Cancellation,
+            status=204,
+        ),
+        Route(
+            "POST",
+            "decisions",
+            decisions.decide,
+            "prescribe",
+            "Stop, pause, resume, change or confirm a medicine in a chart, whoever ordered it.",
+            body=decisions.Decision,
+            returns=decisions.Outcome,
+        ),
+        Route(
+            "POST",
+            "reviews",
+            decisions.review,
+            "prescribe",
+            "Record that the caller has reviewed a patient's medication list.",
+            body=decisions.Review,
             status=204,
         ),
     ),

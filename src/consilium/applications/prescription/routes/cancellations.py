@@ -10,11 +10,17 @@ import msgspec
 from consilium.appkit import Context, JobContext, LazyStore, Report, Request, Response, filing
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes.ordering import Id
-from consilium.applications.prescription.routes.shared import exclusive, require_readable, saved_slips_of
+from consilium.applications.prescription.routes.shared import (
+    exclusive,
+    require_readable,
+    saved_slips_of,
+    store_of,
+)
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, with_current_state
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE, SlipStore
@@ -49,22 +55,36 @@ async def cancel(context: Context, request: Request) -> Response:
 
 async def stop(context: Context, slip: View, patient: bytes) -> SlipStatus:
     """Cancel or suspend one of the institution's prescriptions, update its chart entry, and return its status."""
-    dispensing_point = DispensingPoint.at(context.desk)
     async with exclusive(context, slip):
-        signed_text = (await require_readable(context.desk, await client.show(context.session, slip))).text
-        if signed_text is None:
+        if (await require_readable(context.desk, await client.show(context.session, slip))).text is None:
             raise contract.DELETED()
-        status = await with_current_state(context.session, slip, partial(_prevent_dispensing, context))
-        status = await client.show(context.session, status)
-        entry = chart_entries.request(status, signed_text, patient, await context.session.tip_ms())
+        # Resuming a paused medicine must not release this prescription.
+        restriction = restrictions.Restriction(
+            patient, chart_entries.order_id(slip), "end", context.session.clock_ms
+        )
+        await store_of(context).run(partial(restrictions.request, restriction=restriction), write=True)
+        return await end(context, slip, patient)
+
+
+async def end(context: JobContext, slip: View, patient: bytes) -> SlipStatus:
+    """Do the work of `stop`. The caller holds the slip's lock, and has checked the user's access."""
+    status = await with_current_state(context.session, slip, partial(_prevent_dispensing, context))
+    status = await client.show(context.session, status)
+    if status.text is not None:
+        entry = chart_entries.request(status, status.text, patient, await context.session.tip_ms())
         if entry["status"] not in ("cancelled", "stopped"):
             entry |= {"status": "stopped", "statusReason": {"text": "stopped by the prescriber"}}
         await filing.update(context.database, "prescription", entry)
-        await dispensing_point.save(status)
+    await save(context, status)
     return status
 
 
-async def _prevent_dispensing(context: Context, status: SlipStatus) -> SlipStatus:
+async def save(context: JobContext, status: SlipStatus) -> None:
+    """Save a prescription's state as `DispensingPoint.save` does."""
+    await DispensingPoint(context.session, SlipStore(context.database), Report(as_json=True)).save(status)
+
+
+async def _prevent_dispensing(context: JobContext, status: SlipStatus) -> SlipStatus:
     if status.state.state == "issued":
         return await client.cancel(context.session, status)
     if state_of(status, await context.session.tip_ms()) == "claimed":
@@ -108,5 +128,4 @@ async def _record_end(context: JobContext, saved_slip: Kept) -> None:
     status = await client.look(context.session, saved_slip.slip())
     if status.state.state not in ("cancelled", "replaced", "filled"):
         return
-    status = await client.show(context.session, status)
-    await DispensingPoint(context.session, SlipStore(context.database), Report(as_json=True)).save(status)
+    await save(context, await client.show(context.session, status))

@@ -12,8 +12,10 @@ from consilium.appkit import Context, Request, Response, RouteError, hooks, term
 from consilium.applications.prescription.errors import NO_EARLIER_ORDER
 from consilium.applications.prescription.formats import renewals
 from consilium.applications.prescription.model.drug_search import DrugIndex, Product
+from consilium.applications.prescription.routes import decision_lines
 from consilium.applications.prescription.routes.shared import saved_slips_of
 from consilium.applications.prescription.workflows import chart_entries
+from consilium.formats import decision_records
 
 PRODUCTS_MAX: Final = 20
 INDEX_LIFETIME_MS: Final = 60_000
@@ -94,6 +96,7 @@ async def prepare_refill(context: Context, request: Request) -> Response:
         raise NO_EARLIER_ORDER("the chart has no such order that you may read")
     now = datetime.fromtimestamp(await context.session.tip_ms() / 1_000, UTC)
     new_order = await asyncio.to_thread(renewals.copy_order, order, chart, patient, now)
+    is_withdrawn = await _apply_decisions(context, patient, f"MedicationRequest/{order['id']}", new_order)
     parameters: list[dict[str, Any]] = [
         {"name": "request", "resource": new_order},
         {"name": "chart", "valueBoolean": True},
@@ -114,7 +117,9 @@ async def prepare_refill(context: Context, request: Request) -> Response:
         draft_body,
         ordered_on,
         is_early=order.get("status") != "cancelled" and renewals.is_early(order, now.date()),
-        was_stopped=order.get("status") in ("cancelled", "on-hold", "stopped"),
+        was_stopped=order.get("status") in ("cancelled", "on-hold", "stopped")
+        if is_withdrawn is None
+        else is_withdrawn,
         needs_dosage="dosageInstruction" not in new_order,
         ends_on_change=not own_ids.isdisjoint(chart_entries.order_ids(order)),
         has_other_orders=any(
@@ -123,6 +128,33 @@ async def prepare_refill(context: Context, request: Request) -> Response:
         ),
     )
     return Response(refill, patients=[patient])
+
+
+async def _apply_decisions(
+    context: Context, patient: bytes, reference: str, copy: dict[str, Any]
+) -> bool | None:
+    """Give an order's copy the dosage of a later change, and date it after the decisions about its medicine.
+
+    Return whether a decision has stopped or paused the order, or None if no decision has taken its place.
+    """
+    person = await context.person_chart(patient, *decision_lines.CHART_TYPES)
+    if (match := await decision_lines.find_line(person, reference)) is None:
+        return None
+    order, decisions = match[1], person.chart.medication_list.decisions
+    if later_decisions := decisions.after(order):
+        decided = datetime.fromtimestamp((decision_records.asserted_ms(later_decisions[0]) + 1) / 1_000, UTC)
+        authored = max(decided, datetime.fromisoformat(copy["authoredOn"]))
+        copy["authoredOn"] = authored.isoformat(timespec="milliseconds")
+    if change := next((record for record in later_decisions if decisions.kind(record) == "change"), None):
+        # A dosage for another strength says nothing about this product.
+        steps = change.resource.get("dosage") if change.name == order.name else None
+        if (dosage := renewals.undated_dosage({"dosageInstruction": steps})) != copy.pop(
+            "dosageInstruction", None
+        ):
+            copy.pop("dispenseRequest", None)
+        copy.update({"dosageInstruction": dosage} if dosage else {})
+    kind = decisions.kind(decisions.superseding(order))
+    return kind in ("stop", "pause") if kind else None
 
 
 async def find_refill_request(context: Context, patient: bytes, thread_id: str) -> hooks.RefillRequest:

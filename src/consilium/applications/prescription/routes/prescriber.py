@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from consilium.appkit import (
     Context,
     JobContext,
-    LazyStore,
     Request,
     Response,
     RouteError,
@@ -43,6 +42,7 @@ from consilium.applications.prescription.routes.shared import (
     file_in_chart,
     find_account,
     require_may_cancel,
+    store_of,
 )
 from consilium.applications.prescription.workflows import chart_entries, prescribing
 from consilium.applications.prescription.workflows.dispensing_point import (
@@ -50,7 +50,6 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     portal_dispensing_point,
 )
 from consilium.applications.prescription.workflows.draft_versions import Relation, relation
-from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
 from consilium.applications.prescription.workflows.strict_checks import require_prescribable
 from consilium.client import IDENTITY_SYSTEM, require_not_erased, texts
 from consilium.contracts.api import DAY_MS
@@ -163,7 +162,7 @@ async def create(context: Context, request: Request) -> Response:
             drafts.get(transaction, requested_draft.id) or requested_draft for requested_draft in all_drafts
         ]
 
-    saved_drafts = await _store(context).run(save, write=True)
+    saved_drafts = await store_of(context).run(save, write=True)
     await _replace_earlier_drafts(context, dispensing_point, prescriber_id, saved_drafts, time_ms)
     tasks = [
         await _task(context, saved_draft, await _issued_status(context, saved_draft))
@@ -251,7 +250,7 @@ async def cancel(context: Context, request: Request) -> Response:
 async def waiting(context: Context, request: Request) -> Response:
     """List the drafts that wait for the caller's signature."""
     caller_id, time_ms = context.caller.person, await context.session.tip_ms()
-    waiting_drafts = await _store(context).run(
+    waiting_drafts = await store_of(context).run(
         lambda transaction: drafts.waiting_for(transaction, caller_id, time_ms)
     )
     waiting_drafts = await _readable(context, waiting_drafts)
@@ -271,7 +270,7 @@ async def waiting(context: Context, request: Request) -> Response:
 async def sweep(context: JobContext) -> None:
     """Delete expired drafts, and the tokens of issued prescriptions."""
     now_ms = context.session.clock_ms
-    await _store(context).run(lambda transaction: drafts.sweep(transaction, now_ms), write=True)
+    await store_of(context).run(lambda transaction: drafts.sweep(transaction, now_ms), write=True)
 
 
 async def update_chart(context: Context, dispensing_point: DispensingPoint, slip_status: SlipStatus) -> None:
@@ -328,13 +327,8 @@ def _task_id(
     return context.database.lookup("prescription.task", *content).hex()
 
 
-def _store(context: JobContext) -> LazyStore:
-    store: LazyStore = context.state.setdefault("drafts", LazyStore(context.database, SCHEMA_MODULE))
-    return store
-
-
 async def _load_draft(context: Context, task_id: str) -> Draft | None:
-    draft = await _store(context).run(lambda transaction: drafts.get(transaction, task_id))
+    draft = await store_of(context).run(lambda transaction: drafts.get(transaction, task_id))
     is_expired = (
         draft is not None and draft.state != "issued" and draft.until_ms <= await context.session.tip_ms()
     )
@@ -366,7 +360,7 @@ async def _replace_earlier_drafts(
         async with exclusive(context, slips.read(draft.code)):
             return await _cancel_if_unsigned(context, dispensing_point, draft) is None
 
-    for earlier_draft, draft_relation in await _store(context).run(compare):
+    for earlier_draft, draft_relation in await store_of(context).run(compare):
         if draft_relation is Relation.EARLIER_VERSION and await is_cancelled(earlier_draft):
             strict.note(
                 f"Task/{earlier_draft.id} was an earlier draft of the same order, and has been cancelled."
@@ -384,7 +378,7 @@ async def _cancel_if_unsigned(
     )
     if slip_status is None:
         cancelled_draft = replace(draft, state="cancelled")
-        await _store(context).run(lambda transaction: drafts.put(transaction, cancelled_draft), write=True)
+        await store_of(context).run(lambda transaction: drafts.put(transaction, cancelled_draft), write=True)
     return slip_status
 
 
@@ -435,7 +429,7 @@ async def _record_issued(
                 order = care.Care("order", time_ms, creators=creators)
                 care.note(transaction, draft.patient, chart_entries.resource_id(slip_status), order, time_ms)
 
-        await _store(context).run(save, write=True)
+        await store_of(context).run(save, write=True)
     await _file_if_agreed(context, draft, slip_status, time_ms)
     return draft
 

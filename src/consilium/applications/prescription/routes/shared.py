@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import wraps
 from typing import Any, Final
 
-from consilium.appkit import Context, Desk, LazyStore, Request, RouteError, sensitivity
+from consilium.appkit import Context, Desk, JobContext, LazyStore, Request, RouteError, sensitivity
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database.tables import SlipTables
@@ -39,13 +39,19 @@ def collecting_notes(handler: Handler) -> Handler:
     return handle
 
 
-def exclusive(context: Context, slip: View) -> AbstractAsyncContextManager[None]:
+def store_of(context: JobContext) -> LazyStore:
+    """Return the application's store in the institution's database."""
+    store: LazyStore = context.state.setdefault("store", LazyStore(context.database, SCHEMA_MODULE))
+    return store
+
+
+def exclusive(context: JobContext, slip: View) -> AbstractAsyncContextManager[None]:
     """Return a context in which no other request of this institution changes the prescription."""
     lock_number = context.database.lookup("prescription.lock", slip.view.secret)[0] % LOCKS
     return context.database.exclusive(f"prescription-{lock_number}", LOCK_TIMEOUT_S)
 
 
-async def saved_slips_of(context: Context, patient: bytes) -> list[Kept]:
+async def saved_slips_of(context: JobContext, patient: bytes) -> list[Kept]:
     """Return the patient's slips that this institution has saved, as their issuer or as a pharmacy."""
     rows = await LazyStore(context.database, SCHEMA_MODULE).run(
         lambda transaction: SlipTables(transaction).of_patient(patient)

@@ -23,6 +23,7 @@ from consilium.ledger.api import Tag
 
 ORDER_SYSTEM: Final = "urn:consilium:prescription:order"
 """The identifier system that links a dispensing in a chart to its prescription."""
+ID_PREFIX: Final = "rx-"
 
 _ID: Final = Tag("consilium/prescription/chart/1")
 _REQUEST_ELEMENTS: Final = (
@@ -98,7 +99,7 @@ def order_ids(element: Mapping[str, Any]) -> set[str]:
 
 
 def _resource_id(slip: View, dispense_id: str) -> str:
-    return "rx-" + _ID.digest(slip.document_key, dispense_id.encode())[:16].hex()
+    return ID_PREFIX + _ID.digest(slip.document_key, dispense_id.encode())[:16].hex()
 
 
 def party(identity: bytes) -> dict[str, Any]:

@@ -83,12 +83,21 @@ class Payload:
     """One record to import: its original bytes, its header and its sensitivity category codes in ascending order.
 
     `record` is the new record's 16-byte id, which lets an interrupted operation find it again. None generates one.
+    `compartments` replace those of `classes`, so that the record has exactly the readers of another record.
     """
 
     raw: bytes
     header: HeaderFields
     classes: tuple[int, ...] = (GENERAL,)
     record: bytes | None = None
+    compartments: tuple[bytes, ...] = ()
+
+
+_TargetKey = tuple[int, ...] | tuple[bytes, ...]
+
+
+def _target_key(payload: Payload) -> _TargetKey:
+    return payload.compartments or payload.classes
 
 
 class Author(NamedTuple):
@@ -415,7 +424,7 @@ async def import_records(
             "records.bundle_too_large",
             f"{len(payloads)} records were given; a bundle must have 1 to {records.BUNDLE_RECORDS_MAX}",
         )
-    general_id, targets_by_classes = await _encryption_targets(
+    general_id, targets = await _encryption_targets(
         session, patient, payloads, class_map, unsorted=unsorted, map_is_verified=map_is_verified
     )
     bundle = bundle or new_id()
@@ -423,7 +432,7 @@ async def import_records(
     sealed_records = await _encrypt_and_store(
         session,
         payloads,
-        targets_by_classes,
+        targets,
         Vaults(vaults),
         lambda stored_count: progress(stored_count, total),
     )
@@ -432,9 +441,9 @@ async def import_records(
             "records.anchor",
             records.AnchorRecord(
                 record=record_id,
-                compartment=targets_by_classes[payload.classes].compartment,
-                also=list(targets_by_classes[payload.classes].also),
-                epoch=targets_by_classes[payload.classes].epoch,
+                compartment=targets[_target_key(payload)].compartment,
+                also=list(targets[_target_key(payload)].also),
+                epoch=targets[_target_key(payload)].epoch,
                 bundle=bundle,
                 position=position,
                 count=len(payloads),
@@ -467,7 +476,7 @@ async def import_records(
         compartment=general_id,
         bundle=bundle,
         records=tuple(record_id for record_id, _ in sealed_records),
-        compartments=tuple(targets_by_classes[payload.classes].compartment for payload in payloads),
+        compartments=tuple(targets[_target_key(payload)].compartment for payload in payloads),
         transactions=tuple(transaction.id for transaction in committed_transactions),
         height=committed_transactions[-1].height,
     )
@@ -644,10 +653,8 @@ async def place_for(
         Refused: `records.*`.
     """
     payload = Payload(b"", HeaderFields("Binary", "", "application/octet-stream"), classes)
-    _, targets_by_classes = await _encryption_targets(
-        session, patient, [payload], class_map, unsorted=class_map is None
-    )
-    return targets_by_classes[classes]
+    _, targets = await _encryption_targets(session, patient, [payload], class_map, unsorted=class_map is None)
+    return targets[_target_key(payload)]
 
 
 async def _encryption_targets(
@@ -658,7 +665,7 @@ async def _encryption_targets(
     *,
     unsorted: bool = False,
     map_is_verified: bool = False,
-) -> tuple[bytes, dict[tuple[int, ...], Place]]:
+) -> tuple[bytes, dict[_TargetKey, Place]]:
     """Return the general compartment, and the encryption target for each combination of the payloads' categories."""
     compartments = {} if class_map is not None and map_is_verified else await _compartments(session, patient)
     if class_map is not None:
@@ -678,10 +685,12 @@ async def _encryption_targets(
         )
     ):
         raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no general compartment")
-    targets_by_classes: dict[tuple[int, ...], Place] = {}
-    for classes in dict.fromkeys(payload.classes for payload in payloads):
+    targets: dict[_TargetKey, Place] = {}
+    for key, payload in {_target_key(payload): payload for payload in payloads}.items():
+        if payload.compartments:
+            compartment_ids = list(payload.compartments)
         # A sensitive record is never also general.
-        if not (codes := sorted({code for code in classes if code != GENERAL})):
+        elif not (codes := sorted({code for code in payload.classes if code != GENERAL})):
             compartment_ids = [general_id]
         elif class_map is not None:
             compartment_ids = [class_map.compartment(code) for code in codes]
@@ -699,14 +708,14 @@ async def _encryption_targets(
             (custodian_state or await session.identity_of(custodian)).encryption_key
             for custodian, custodian_state in zip(epoch.custodians, custodian_states, strict=True)
         ]
-        targets_by_classes[classes] = Place(
+        targets[key] = Place(
             main_id,
             tuple(sorted(set(compartment_ids) - {main_id})),
             epoch_number,
             epoch.point,
             tuple(custodian_keys),
         )
-    return general_id, targets_by_classes
+    return general_id, targets
 
 
 async def _main_compartment(
@@ -740,7 +749,7 @@ def _group_payloads(payloads: Sequence[Payload]) -> list[list[Payload]]:
 async def _encrypt_and_store(
     session: Session,
     payloads: Sequence[Payload],
-    targets_by_classes: Mapping[tuple[int, ...], Place],
+    targets: Mapping[_TargetKey, Place],
     other_vaults: Vaults,
     progress: Callable[[int], None],
 ) -> list[tuple[bytes, SealedRecord]]:
@@ -753,16 +762,14 @@ async def _encrypt_and_store(
     author = await author_of(session)
     sealed_records: list[tuple[bytes, SealedRecord]] = []
     pending_envelopes: list[bytes] = []
-    group_stream = _sealed_groups(
-        lambda group: _seal_group(session, author, group, targets_by_classes), payloads
-    )
+    group_stream = _sealed_groups(lambda group: _seal_group(session, author, group, targets), payloads)
     async with aclosing(group_stream):
         async for group, sealed_group in group_stream:
             await session.rpc.put_envelopes([sealed_record.envelope for _, sealed_record in sealed_group])
             pending_envelopes += [
                 sealed_record.envelope
                 for (_, sealed_record), payload in zip(sealed_group, group, strict=True)
-                if targets_by_classes[payload.classes].custodians != (own_key,)
+                if targets[_target_key(payload)].custodians != (own_key,)
             ]
             if (
                 len(pending_envelopes) >= ENVELOPES_PER_CALL_MAX
@@ -830,15 +837,15 @@ def _seal_group(
     session: Session,
     author: Author,
     group: Sequence[Payload],
-    targets_by_classes: Mapping[tuple[int, ...], Place],
+    targets: Mapping[_TargetKey, Place],
 ) -> list[tuple[bytes, SealedRecord]]:
     for compartment_public_key, record_count in Counter(
-        targets_by_classes[payload.classes].point for payload in group
+        targets[_target_key(payload)].point for payload in group
     ).items():
         expect_multiplications(compartment_public_key, record_count)
     sealed_records = []
     for payload in group:
-        target = targets_by_classes[payload.classes]
+        target = targets[_target_key(payload)]
         record_id = payload.record or new_id()
         context = Context(session.chain_id, record_id, target.compartment, target.epoch, author.institution)
         header = part2_notice.labelled(payload.header, payload.classes)

@@ -1,4 +1,4 @@
-// The prescriber's buttons in a chart: Prescribe in the banner, and Refill and Cancel on a medication's line.
+// The prescriber's buttons in a chart: Prescribe in the banner, the review of the medicines, and those on a medication's line.
 
 import { html, nothing } from "lit";
 import { keyed } from "lit/directives/keyed.js";
@@ -7,23 +7,13 @@ import type { ChartExtension, ChartPage, PanelValues } from "consilium-web/porta
 import { actionButton, t } from "consilium-web/portal/parts/kit.ts";
 import { permissionsOf } from "consilium-web/portal/parts/permissions.ts";
 import "./chart-panel.ts";
+import { type DecisionKind, decisionsFor, needsConfirmation, sendDecision } from "./decision-form.ts";
+import { awaitsReview } from "./discharges.ts";
+import { openRefill, orderOf, ordersOf } from "./line-orders.ts";
+import { RECONCILIATION_PANEL } from "./reconciliation.ts";
 import { post } from "./requests.ts";
 
 const ORDER_SYSTEM = "urn:consilium:prescription:order";
-
-interface ChartOrder {
-  id?: string;
-  status?: string;
-  intent?: string;
-  identifier?: { system?: string; value?: string }[];
-}
-
-const orderOf = (entry: PortalEntry): ChartOrder => entry.record.resource as ChartOrder;
-
-/** Returns the confirmed orders on a line, with the one that the line shows first. */
-const ordersOf = (item: PortalItem): PortalEntry[] => [...new Set([item.entry, ...item.entries])].filter((entry) =>
-  entry.type === "MedicationRequest" && entry.confirmed && !entry.voided && !entry.negated &&
-  orderOf(entry).intent?.endsWith("order") && orderOf(entry).status !== "draft");
 
 /** Returns the id by which the institution can cancel one of its own open prescriptions. */
 function cancellableId(page: ChartPage, entry: PortalEntry): string | undefined {
@@ -32,9 +22,15 @@ function cancellableId(page: ChartPage, entry: PortalEntry): string | undefined 
   return isOpen ? identifier.find(({ system }) => system === ORDER_SYSTEM)?.value : undefined;
 }
 
-function lineButtons(page: ChartPage, item: PortalItem): unknown {
+function lineButtons(page: ChartPage, item: PortalItem, openDecision: (item: PortalItem, kind: DecisionKind) => void): unknown {
   const orders = ordersOf(item);
-  if (!orders.length) return nothing;
+  const kinds = decisionsFor(item);
+  if (!orders.length && !kinds.length) return nothing;
+  const confirm = async (key: string): Promise<void> => {
+    await sendDecision(page, item.entry, { kind: "confirm" }, key);
+    await page.source.refresh();
+    page.closePanel("decision", t("decide.confirm.done", { medication: item.title }));
+  };
   const cancellable = Object.fromEntries(orders.flatMap((entry) => {
     const id = cancellableId(page, entry);
     return id ? [[id, [entry.title, entry.value, (entry.date ?? entry.recorded).day].filter(Boolean).join(", ")]] : [];
@@ -42,7 +38,10 @@ function lineButtons(page: ChartPage, item: PortalItem): unknown {
   const button = (label: string, run: () => void): unknown =>
     html`<button class="link" aria-label="${label}: ${item.title}" @click=${run}>${label}</button>`;
   return html`<p class="linked line-buttons">
-    ${button(t("prescribe.refill"), () => page.openPanel("refill", { order: `MedicationRequest/${orderOf(orders[0]).id}`, medication: item.title }))}
+    ${orders.length ? button(t("prescribe.refill"), () => openRefill(page, orders[0])) : nothing}
+    ${kinds.map((kind) => button(t(`decide.${kind}`), () => openDecision(item, kind)))}
+    ${kinds.length && needsConfirmation(item)
+      ? actionButton({ label: t(item.medication?.denial ? "reconcile.continue" : "decide.confirm"), subject: item.title, run: confirm }) : nothing}
     ${Object.keys(cancellable).length ? button(t("prescribe.cancel"), () => page.openPanel("cancel-prescription", cancellable)) : nothing}</p>`;
 }
 
@@ -64,12 +63,24 @@ export async function chartActions(page: ChartPage): Promise<ChartExtension> {
   // Other values start another order, so nothing of one medication's form can remain in the next.
   const panel = (id: string) => (values: PanelValues): unknown =>
     keyed(values, html`<cs-chart-prescribing .page=${page} .panelId=${id} .values=${values}></cs-chart-prescribing>`);
+  let decision: { item: PortalItem; kind: DecisionKind } | undefined;
+  const openDecision = (item: PortalItem, kind: DecisionKind): void => {
+    decision = { item, kind };
+    page.openPanel("decision");
+  };
+  const decisionPanel = (): unknown =>
+    decision && keyed(decision, html`<cs-medication-decision .page=${page} .item=${decision.item} .kind=${decision.kind}></cs-medication-decision>`);
   return {
     actions: () => [
+      { id: "decision", label: t(`decide.${decision?.kind ?? "stop"}`), isHidden: true, panel: decisionPanel },
+      {
+        id: RECONCILIATION_PANEL, label: t(page.chart && awaitsReview(page.chart) ? "reconcile.due" : "reconcile.title"), isHidden: true, hasLink: true,
+        panel: () => html`<cs-reconciliation .page=${page}></cs-reconciliation>`,
+      },
       { id: "prescribe", label: t("prescribe.nav"), panel: panel("prescribe") },
       { id: "refill", label: t("prescribe.refill"), isHidden: true, panel: panel("refill") },
       { id: "cancel-prescription", label: t("prescribe.cancel"), isHidden: true, panel: (values) => cancelPanel(page, values) },
     ],
-    itemActions: (item) => lineButtons(page, item),
+    itemActions: (item) => lineButtons(page, item, openDecision),
   };
 }

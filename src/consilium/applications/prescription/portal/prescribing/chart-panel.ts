@@ -4,6 +4,7 @@ import { html, nothing } from "lit";
 import { keyed } from "lit/directives/keyed.js";
 import { require } from "consilium-web/client/refused.js";
 import type { Wallet } from "consilium-web/client/wallet.js";
+import { decisionOf } from "consilium-web/clinical/decisions.ts";
 import type { ChartPage, PanelValues } from "consilium-web/portal/chart/extensions.ts";
 import { successCallout } from "consilium-web/portal/parts/callout.ts";
 import { bullets, formatDate, t } from "consilium-web/portal/parts/kit.ts";
@@ -20,6 +21,7 @@ import { createDraft, type Issued, issueDraft, type Parameter, post } from "./re
 import { FREE_TEXT_NOTE, isSuspectedDuplicate, reasonField, signButton, signDraft, slipView } from "./signing.ts";
 
 const DAY_MS = 86_400_000;
+const CLOCK_SKEW_MS = 300_000;
 const RESTRICTED = { system: "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", code: "R" };
 
 /** The response of the route `refills`. */
@@ -103,7 +105,7 @@ class ChartPrescribing extends Part {
       <label class="check"><input type="checkbox" .checked=${this.#isDeclined} @change=${() => (this.#isDeclined = !this.#isDeclined)}> ${t("prescribe.declined")}</label>
       ${signButton(shift, (wallet) => this.#sign(wallet, order, state))}` : nothing;
     // The order is checked again if the patient shares more, or if another prescription arrives meanwhile.
-    const orderIds = source.records.filter(({ resource }) => /^(Medication|Allergy)/.test(resource.resourceType)).map(({ resource }) => resource.id);
+    const orderIds = source.records.filter(({ resource }) => /^(Medication|Allergy|Observation|Condition)/.test(resource.resourceType)).map(({ resource }) => resource.id);
     const chartVersion = JSON.stringify([source.scope, orderIds.toSorted()]);
     return html`<cs-cds-cards .shift=${shift} .purpose=${source.purpose} .patient=${patient} .order=${state.medication}
       .chartVersion=${this.#attempt ? undefined : chartVersion} .signing=${signing}></cs-cds-cards>`;
@@ -143,6 +145,9 @@ class ChartPrescribing extends Part {
   async #parameters(order: Order, { validityDays, country }: OrderState, overrideReason?: string): Promise<Parameter[]> {
     const { shift, patient, patientName, encounter } = this.page;
     const { timeMs } = await shift.session.stateAt("rules");
+    // The ledger's time lags a little, and an order must not seem older than the stop or change that it follows.
+    const decisionTimesMs = this.page.source.records.filter(({ resource, isPatientSupplied }) => !isPatientSupplied && decisionOf(resource))
+      .map(({ resource }) => Date.parse(String(resource.dateAsserted))).filter((decidedMs) => decidedMs < timeMs + CLOCK_SKEW_MS);
     const validityPeriod = validityDays ? { end: new Date(timeMs + validityDays * DAY_MS).toISOString().slice(0, 10) } : undefined;
     // The chart gets no override for a declined order, so the signed prescription keeps the reason.
     const notes = [isCoded(order) ? "" : FREE_TEXT_NOTE, this.#isDeclined && overrideReason ? `Alert overridden: ${overrideReason}` : ""].filter(Boolean);
@@ -151,7 +156,7 @@ class ChartPrescribing extends Part {
       subject: { reference: `Patient/${patient}`, display: patientName || undefined },
       encounter: encounter ?? undefined,
       meta: await this.#metaOf(order),
-      authoredOn: new Date(timeMs).toISOString(),
+      authoredOn: new Date(Math.max(timeMs, ...decisionTimesMs.map((decidedMs) => decidedMs + 1))).toISOString(),
       dispenseRequest: { ...order.dispenseRequest, validityPeriod },
       note: notes.length ? notes.map((text) => ({ text })) : undefined,
     };

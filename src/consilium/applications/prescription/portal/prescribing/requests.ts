@@ -27,8 +27,8 @@ export interface Issued {
 }
 
 /** Sends a request for the purpose for which the chart is open, so that a check in an emergency reads the emergency's records. */
-export async function post<Result = unknown>(shift: Shift, purpose: string, path: string, body: unknown): Promise<Result> {
-  const options = { body, key: crypto.randomUUID(), headers: { "Purpose-Of-Use": purpose } };
+export async function post<Result = unknown>(shift: Shift, purpose: string, path: string, body: unknown, key: string = crypto.randomUUID()): Promise<Result> {
+  const options = { body, key, headers: { "Purpose-Of-Use": purpose } };
   const text = await (await new Api(shift, "prescription").request("POST", path, options)).text();
   return (text ? JSON.parse(text) : undefined) as Result;
 }

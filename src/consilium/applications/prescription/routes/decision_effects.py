@@ -1,0 +1,195 @@
+"""Apply decisions about medicines to this institution's prescriptions, whichever institution made them.
+
+A decision and its restrictions are stored in one transaction, and a job applies what a crash or an outage has left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import Final
+
+from consilium.appkit import JobContext, filing, members
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.database import restrictions
+from consilium.applications.prescription.database.restrictions import Action, Restriction
+from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.routes import cancellations
+from consilium.applications.prescription.routes.shared import exclusive, saved_slips_of, store_of
+from consilium.applications.prescription.workflows import chart_entries
+from consilium.applications.prescription.workflows.dispensing_point import with_current_state
+from consilium.applications.prescription.workflows.status_text import state_of
+from consilium.database import DatabaseTransaction
+from consilium.formats import decision_records, terminology, values
+from consilium.ledger.api import Refused
+
+BATCH_ITEMS: Final = 100
+RETRY_MS: Final = 10_000
+TITLE_CHARS_MAX: Final = 200
+NOTICE_EFFECTS: Final[dict[str, tuple[members.Kind, Action]]] = {
+    "prescription.stop": ("medication-stop", "suspend"),
+    "prescription.change": ("medication-change", "suspend"),
+    "prescription.pause": ("medication-pause", "pause"),
+    "prescription.resume": ("medication-resume", "resume"),
+}
+"""Maps the kind of another member's notice to the kind of its inbox item, and to what happens to the prescription."""
+
+
+async def open_slips(context: JobContext, patient: bytes) -> dict[str, Kept]:
+    """Return the patient's prescriptions that this institution issued and last saw valid, by their order ids."""
+    return {
+        chart_entries.order_id(saved_slip.slip()): saved_slip
+        for saved_slip in await saved_slips_of(context, patient)
+        if (summary := saved_slip.seen)
+        and summary.is_open
+        and summary.clinic == context.session.identity.hex()
+        and summary.until_ms > context.session.clock_ms
+    }
+
+
+def is_for(saved_slip: Kept, names: Collection[str]) -> bool:
+    """Return whether a prescription is for the substance and form that one of the names states."""
+    summary = saved_slip.seen
+    own_names = [summary.product or summary.medicine] if summary else []
+    own_keys = set(map(decision_records.substance_key, own_names)) - {""}
+    return not own_keys.isdisjoint(map(decision_records.substance_key, names))
+
+
+async def run(context: JobContext) -> None:
+    """Take other members' notices, and apply the pending restrictions."""
+    store = store_of(context)
+    for notice in await store.run(partial(members.received, kinds=tuple(NOTICE_EFFECTS), limit=BATCH_ITEMS)):
+        await _take_notice(context, notice)
+    due = await store.run(partial(restrictions.due, now_ms=context.session.clock_ms, limit=BATCH_ITEMS))
+    _, refusals = await apply_all(context, due)
+    if refusals:
+        raise refusals[0]
+
+
+async def apply_all(
+    context: JobContext, requested: Sequence[Restriction]
+) -> tuple[list[SlipStatus], list[Refused]]:
+    """Apply stored restrictions. Return the prescriptions, and the errors of those that will be tried again."""
+    statuses, refusals = [], []
+    for restriction in requested:
+        retry_ms = None
+        try:
+            if status := await _apply(context, restriction):
+                statuses.append(status)
+        except Refused as refusal:
+            refusals.append(refusal)
+            retry_ms = context.session.clock_ms + RETRY_MS
+        note = partial(restrictions.note_attempt, restriction=restriction, retry_ms=retry_ms)
+        await store_of(context).run(note, write=True)
+    return statuses, refusals
+
+
+async def _apply(context: JobContext, requested: Restriction) -> SlipStatus | None:
+    if (saved_slip := (await open_slips(context, requested.patient)).get(requested.order)) is None:
+        return None
+    session, slip = context.session, saved_slip.slip()
+    async with exclusive(context, slip):
+        restriction = (
+            await store_of(context).run(partial(restrictions.find, order=requested.order)) or requested
+        )
+        if restriction.action == "end":
+            return await cancellations.end(context, slip, restriction.patient)
+        status = await with_current_state(session, slip, partial(_hold_or_release, context, restriction))
+        status = await client.show(session, status)
+        if status.text is not None:
+            entry = chart_entries.request(status, status.text, restriction.patient, await session.tip_ms())
+            await filing.update(context.database, "prescription", entry)
+        await cancellations.save(context, status)
+    return status
+
+
+async def _hold_or_release(context: JobContext, restriction: Restriction, status: SlipStatus) -> SlipStatus:
+    async def note_pause(has_paused: bool) -> None:
+        note = partial(restrictions.note_pause, order=restriction.order, has_paused=has_paused)
+        await store_of(context).run(note, write=True)
+
+    state = state_of(status, await context.session.tip_ms())
+    if restriction.action != "resume" and state in ("issued", "claimed"):
+        await note_pause(restriction.action == "pause")
+        return await client.hold(context.session, status)
+    if restriction.action == "resume" and restriction.has_paused:
+        status = await client.resume(context.session, status) if state == "on_hold" else status
+        await note_pause(False)
+    return status
+
+
+async def _take_notice(context: JobContext, notice: members.Notice) -> None:
+    """Tell the prescriber of another member's decision about an own record, and restrict its prescriptions."""
+    session, (kind, action) = context.session, NOTICE_EFFECTS[notice.kind]
+    origin = (await members.origins_of(session, [notice.subject])).get(notice.subject)
+    if origin is None or (origin.author, origin.patient) != (session.identity, notice.patient):
+        await store_of(context).run(partial(members.finish, notice=notice), write=True)
+        return
+    order = await members.read_own(session, notice.subject)
+    slips = await _affected_slips(context, notice)
+    summary = next((saved_slip.seen for saved_slip in slips.values()), None)
+    names = (
+        *terminology.Concept.of(order.get("medicationCodeableConcept")).names,
+        *(values.text(link.get("display")) for link in values.parts(order.get("medicationReference"))),
+    )
+    part = members.Part(
+        next(filter(None, names), "Medication")[:TITLE_CHARS_MAX],
+        notice.subject,
+        values.text(order.get("resourceType")) or "MedicationRequest",
+        time_ms=min(notice.event_ms, session.clock_ms),
+        is_sensitive=bool(origin.sensitive_compartments),
+    )
+    item = members.Item(
+        notice.patient,
+        f"{kind} of {notice.subject.hex()} at {notice.event_ms}",
+        kind,
+        (part,),
+        source=notice.member,
+        clinician=bytes.fromhex(summary.doctor or "") if summary else b"",
+        is_with_team=True,
+        is_responsible=True,
+    )
+
+    def store(transaction: DatabaseTransaction) -> None:
+        if not members.finish(transaction, notice):
+            return
+        members.add_to_inbox(transaction, item, session.clock_ms)
+        for order_id in slips:
+            restrictions.request(transaction, Restriction(notice.patient, order_id, action, part.time_ms))
+
+    await store_of(context).run(store, write=True)
+
+
+async def _affected_slips(context: JobContext, notice: members.Notice) -> dict[str, Kept]:
+    """Return the prescriptions that a notice names, and the earlier ones for that medicine that its sender cannot see.
+
+    Only a reader of a prescription's chart entry knows its order id, so no other member can suspend it.
+    """
+    named_ids = {f"{chart_entries.ID_PREFIX}{order_id.hex()}" for order_id in notice.records}
+    names = [
+        saved_slip.seen.product or saved_slip.seen.medicine
+        for saved_slip in await saved_slips_of(context, notice.patient)
+        if saved_slip.seen and chart_entries.order_id(saved_slip.slip()) in named_ids
+    ]
+    return {
+        order_id: saved_slip
+        for order_id, saved_slip in (await open_slips(context, notice.patient)).items()
+        if order_id in named_ids
+        # After a change, another prescription may have the very dosage that the prescriber chose.
+        or (
+            notice.kind != "prescription.change"
+            and is_for(saved_slip, names)
+            and await _was_signed_by(context, saved_slip, notice.event_ms)
+        )
+    }
+
+
+async def _was_signed_by(context: JobContext, saved_slip: Kept, time_ms: int) -> bool:
+    try:
+        text = (await client.show(context.session, saved_slip.slip())).text
+    except Refused as refusal:
+        if not refusal.code.startswith("prescription."):
+            raise
+        return refusal.code != contract.UNKNOWN.code
+    return text is None or text.signed_ms <= time_ms

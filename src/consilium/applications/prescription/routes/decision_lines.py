@@ -1,0 +1,78 @@
+"""Find a medicine's line in a person's chart, and sort its records by who may read them."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import Any, Final
+
+from consilium.appkit import Context, PersonChart, members, sensitivity
+from consilium.contracts.api import classes
+from consilium.formats import decision_records, encode_document
+
+Record = decision_records.Record[Any]
+Line = decision_records.MedicationGroup[Any]
+
+CHART_TYPES: Final = (
+    "Medication",
+    "MedicationAdministration",
+    "MedicationDispense",
+    "MedicationRequest",
+    "MedicationStatement",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Audience:
+    """The records of one line that are in the same account and the same sensitivity categories, newest first.
+
+    `categories` are those that their content shows. The import gives a decision their exact compartments.
+    """
+
+    patient: bytes
+    categories: frozenset[int]
+    records: list[Record]
+
+
+async def find_line(person: PersonChart, reference: str) -> tuple[Line, Record] | None:
+    """Return the confirmed record with a reference such as `MedicationRequest/<id>`, after its line."""
+    lines = await asyncio.to_thread(lambda: person.chart.medication_list.groups)
+    matches = (
+        (line, record) for line in lines for record in line.records if record.entry.reference == reference
+    )
+    return next(matches, None)
+
+
+async def origins_of(context: Context, line: Line) -> dict[Record, members.Origin]:
+    """Return the origins of a line's records. An own record that waits for its batch has none."""
+    # The newest version may still wait, in which case the first one, whose id the resource has, is used.
+    ids_by_record = {
+        record: [
+            bytes.fromhex(record_id)
+            for record_id in (record.resource["id"], record.entry.record)
+            if record_id
+        ]
+        for record in line.records
+    }
+    origins = await members.origins_of(context.session, sorted(set[bytes]().union(*ids_by_record.values())))
+    return {
+        record: origins[record_id]
+        for record, record_ids in ids_by_record.items()
+        for record_id in record_ids
+        if record_id in origins
+    }
+
+
+def audiences_of(line: Line, origins: dict[Record, members.Origin], patient: bytes) -> list[Audience]:
+    """Sort a line's records by their readers. This blocks."""
+    audiences: dict[object, Audience] = {}
+    for record in line.records:
+        origin, categories = origins.get(record), frozenset[int]()
+        if origin is None or origin.sensitive_compartments:
+            categories = sensitivity.categories_of(encode_document(record.resource))
+        if origin and origin.sensitive_compartments and not categories:
+            categories = frozenset({classes.RESTRICTED})
+        account = origin.patient if origin else patient
+        key = (account, origin.sensitive_compartments if origin else categories)
+        audiences.setdefault(key, Audience(account, categories, [])).records.append(record)
+    return list(audiences.values())

@@ -1,0 +1,26 @@
+"""Keep medication decisions and reviews out of every input except the route that checks the prescriber."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from consilium.formats.clinical.decisions import DECISION, REVIEW
+from consilium.formats.fhir.values import parts
+
+PRESCRIBERS_SOURCE: Final = "application prescription"
+"""The source under which the prescription application's entries reach the ingestion queue."""
+RESERVED_REASON: Final = (
+    "only a prescriber can write or change a medication decision or review: "
+    "use the chart's buttons, or /apps/prescription/decisions"
+)
+
+
+def is_reserved(resource: Mapping[str, Any]) -> bool:
+    """Return whether a resource, or one that it contains, is a medication decision or review."""
+    return any(
+        extension.get("url") in (DECISION, REVIEW)
+        for candidate in (resource, *parts(resource.get("contained")))
+        if candidate.get("resourceType") in ("MedicationStatement", "List")
+        for extension in parts(candidate.get("extension"))
+    )

@@ -1,0 +1,46 @@
+"""No file and no sending system can supply a prescriber's decision or review."""
+
+import json
+
+import pytest
+
+from consilium.formats.clinical.decisions import DECISION, REVIEW
+from consilium.gateway.writes.store import application_client
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import check
+from consilium.ingest.validation.bundle import parse_bundle
+from consilium.ingest.validation.reserved_records import PRESCRIBERS_SOURCE, RESERVED_REASON
+from consilium.ledger.errors import Refused
+
+STOP = {
+    "resourceType": "MedicationStatement",
+    "extension": [{"url": DECISION, "valueCode": "stop"}],
+    "status": "stopped",
+    "medicationCodeableConcept": {"text": "Ramipril"},
+    "subject": {"reference": "Patient/ada"},
+}
+LIST = {"resourceType": "List", "status": "current", "mode": "snapshot"}
+
+
+@pytest.mark.parametrize(
+    "resource",
+    [
+        STOP,
+        LIST | {"extension": [{"url": REVIEW, "valueBoolean": True}]},
+        LIST | {"contained": [STOP | {"id": "stop"}], "entry": [{"item": {"reference": "#stop"}}]},
+    ],
+)
+def test_only_a_prescribers_or_a_stored_record_is_accepted(resource):
+    unchecked = Resource(json.dumps(resource).encode(), "")
+    assert [fault.reason for fault in check(unchecked).faults] == [RESERVED_REASON]
+    assert check(unchecked, is_by_prescriber=True).faults == check(unchecked, is_stored=True).faults == []
+    entries = [
+        {"resource": member, "request": {"method": "POST", "url": member["resourceType"]}}
+        for member in ({"resourceType": "Patient", "id": "ada"}, resource)
+    ]
+    with pytest.raises(Refused, match="only a prescriber"):
+        parse_bundle(json.dumps({"resourceType": "Bundle", "type": "transaction", "entry": entries}).encode())
+
+
+def test_the_exempt_source_is_the_prescription_application():
+    assert application_client("prescription") == PRESCRIBERS_SOURCE
