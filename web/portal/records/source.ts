@@ -217,7 +217,7 @@ export interface RecordHeader {
 }
 
 /** Any other patient-supplied content is shown as a file, so that it never passes for an order or a diagnosis. */
-const PATIENT_SUPPLIED_TYPES = ["DocumentReference", "Immunization", "Observation"];
+const PATIENT_SUPPLIED_TYPES = ["AllergyIntolerance", "DocumentReference", "Immunization", "MedicationStatement", "Observation"];
 
 /** Decodes a decrypted record. A file that is not a FHIR resource becomes a Binary without data. */
 export function decodeRecord(metadata: LargeRecord, header: RecordHeader, original: Uint8Array): SourceRecord {

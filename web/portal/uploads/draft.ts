@@ -3,8 +3,16 @@
 import { newId } from "../../client/session.js";
 import type { Home } from "../home.js";
 
-export const KINDS = ["file", "note", "measurement", "card"] as const;
+export const KINDS = ["allergy", "medicine", "stopped", "file", "note", "measurement", "card"] as const;
 export type Kind = (typeof KINDS)[number];
+
+/** A line of the patient's medication list. `record` is absent for a prescription that is not in the chart. */
+export interface ListedMedicine {
+  key: string;
+  label: string;
+  concept: object;
+  record?: { id: string; type: string; categories: readonly string[] };
+}
 
 export interface Draft {
   /** The id of the bundle, from which the ids of its records derive. A retry therefore adds nothing twice. */
@@ -16,6 +24,8 @@ export interface Draft {
   values: Record<string, string>;
   file?: { name: string; mediaType: string; base64: string };
   category?: string;
+  /** The medicine that the patient no longer takes. */
+  medicine?: ListedMedicine;
 }
 
 const STORE = "uploads";

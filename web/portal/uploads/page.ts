@@ -11,14 +11,15 @@ import { type Field, form, type FormValues, InputError } from "../parts/form.ts"
 import { Page } from "../parts/page.js";
 import { backLink, summaryList } from "../parts/summary.ts";
 import { tag } from "../parts/tag.ts";
-import { type Draft, type Kind, KINDS, kindsWithDrafts, loadDraft, storeDraft } from "./draft.ts";
+import { type Draft, type Kind, KINDS, kindsWithDrafts, type ListedMedicine, loadDraft, storeDraft } from "./draft.ts";
 import { checkFile } from "./file-type.ts";
 import { fieldsOf, FILE_BYTES_MAX, summaryOf } from "./forms.ts";
 import { CARD_BYTES_MAX, type HealthCard, readCards } from "./health-card.ts";
+import { isReport, loadListedMedicines, reportFields, reportSummary } from "./reports.ts";
 import { recordsOf } from "./resources.ts";
 import { about, t } from "./texts.ts";
 
-const TEXT_FIELDS = ["title", "text", "code", "measurement", "unit", "value", "systolic", "diastolic", "date", "time"];
+const TEXT_FIELDS = ["title", "text", "code", "medicine", "measurement", "unit", "value", "systolic", "diastolic", "date", "time"];
 
 const typedValues = (values: FormValues): Draft["values"] => Object.fromEntries(TEXT_FIELDS.map((name) => [name, values.raw(name)]));
 
@@ -27,6 +28,7 @@ class UploadsPage extends Page {
   /** The values with which the form was first shown. */
   #initial: Draft["values"] = {};
   #cards: HealthCard[] = [];
+  #medicines: ListedMedicine[] = [];
   #drafted: Kind[] = [];
   #isAdded = false;
   #isSending = false;
@@ -38,6 +40,7 @@ class UploadsPage extends Page {
     this.#drafted = kind ? [] : kindsWithDrafts(this.home, this.patient);
     this.#draft = kind && loadDraft(this.home, this.patient, kind);
     this.#initial = this.#draft?.values ?? {};
+    if (kind === "stopped") this.#medicines = await loadListedMedicines(this.session, this.home, this.patient);
     if (kind === "card") this.#cards = (await readCards(this.#initial.code ?? "")) ?? [];
   }
 
@@ -59,8 +62,10 @@ class UploadsPage extends Page {
   }
 
   #edit(draft: Draft, discard: unknown): unknown {
+    if (draft.kind === "stopped" && !this.#medicines.length) return html`<p>${t("uploads.stopped.none")}</p>`;
     return form({
-      fields: fieldsOf(draft, this.#initial), button: t("uploads.continue"), secondary: discard,
+      fields: isReport(draft.kind) ? reportFields(draft.kind, this.#initial, this.#medicines) : fieldsOf(draft, this.#initial),
+      button: t("uploads.continue"), secondary: discard,
       change: (values) => this.#autosave(draft, values), submit: (values) => this.#continue(draft, values),
     });
   }
@@ -89,7 +94,8 @@ class UploadsPage extends Page {
       if (!cards) throw new InputError(t("uploads.badCard"), chosen ? "file" : "code");
       this.#cards = cards;
     }
-    await this.#moveTo({ ...draft, values, file, step: "check" });
+    const medicine = this.#medicines.find(({ key }) => key === values.medicine);
+    await this.#moveTo({ ...draft, values, file, medicine, step: "check" });
   }
 
   async #store(kind: Kind, draft: Draft | undefined): Promise<void> {
@@ -116,10 +122,13 @@ class UploadsPage extends Page {
     const category: Field = { name: "category", type: "radios", label: t("uploads.category"), hint: about(this.isOwn, "uploads.category.hint"),
       value: draft.category, choices: categories.map((value) => ({ value, label: label(value) })) };
     const change = actionButton({ label: t("uploads.change"), run: () => this.#moveTo({ ...draft, step: "edit" }) });
-    return html`${summaryList([...summaryOf(draft, this.#cards), [t("uploads.category.chosen"), isUnanswered ? label(draft.category ?? "") : ""]])}
+    const answers = isReport(draft.kind) ? reportSummary(draft) : summaryOf(draft, this.#cards);
+    const inheritsCategories = Boolean(draft.medicine?.record);
+    return html`${summaryList([...answers, [t("uploads.category.chosen"), isUnanswered && !inheritsCategories ? label(draft.category ?? "") : ""]])}
+      ${isReport(draft.kind) ? html`<p>${t(inheritsCategories ? "uploads.stopped.readers" : "uploads.report.readers")}</p>` : nothing}
       ${draft.kind === "card" ? html`<p>${t("uploads.card.unverified")} ${about(this.isOwn, "uploads.card.whose")}</p>` : nothing}
       ${isUnanswered ? html`<p class="told">${t("uploads.unanswered")}</p>` : nothing}
-      ${form({ fields: isUnanswered ? [] : [category], button: t(isUnanswered ? "uploads.retry" : "uploads.add"),
+      ${form({ fields: isUnanswered || inheritsCategories ? [] : [category], button: t(isUnanswered ? "uploads.retry" : "uploads.add"),
         secondary: this.#isSending ? nothing : [isUnanswered ? nothing : change, discard],
         submit: (values) => this.#send({ ...draft, category: values.text("category") || draft.category }) }, "check")}`;
   }
@@ -130,7 +139,8 @@ class UploadsPage extends Page {
     this.requestUpdate();
     try {
       await this.#store(draft.kind, { ...draft, step: "sent" });
-      await contribute(session, { patient, bundle: draft.id, category: draft.category ?? "", records: recordsOf(draft, patient, this.#cards) });
+      await contribute(session, { patient, bundle: draft.id, category: draft.category ?? "", filedWith: draft.medicine?.record,
+        records: recordsOf(draft, patient, this.#cards) });
     } catch (error) {
       // If no attempt can still reach the ledger, the patient may edit the draft again.
       await this.#moveTo(isAway(error) ? { ...draft, step: "sent" } : draft);

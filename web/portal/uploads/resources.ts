@@ -7,6 +7,7 @@ import { fromHex, toHex } from "../../msgpack.js";
 import type { Draft } from "./draft.ts";
 import type { HealthCard, Resource } from "./health-card.ts";
 import { MEASUREMENTS, unitOf } from "./measurements.ts";
+import { isReport, reportResource } from "./reports.ts";
 import { t } from "./texts.ts";
 
 const LOINC = "http://loinc.org";
@@ -29,6 +30,7 @@ export const measuredAt = ({ date, time }: Draft["values"]): string =>
 export function recordsOf(draft: Draft, patient: string, cards: HealthCard[]): NewRecord[] {
   const { kind, values, file } = draft;
   const subject = { reference: `Patient/${patient}` };
+  if (isReport(kind)) return [fhirRecord(draft, 0, reportResource(draft, subject), new Date().toISOString())];
   if (kind === "measurement") return [fhirRecord(draft, 0, observation(values, subject), measuredAt(values))];
   if (kind === "card") return cardRecords(draft, subject, cards);
   if (!file) return [fhirRecord(draft, 0, document(values.title, subject, [{ contentType: TEXT, data: toBase64(utf8(values.text.trim())) }]))];

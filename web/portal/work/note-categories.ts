@@ -2,7 +2,7 @@
 
 import { type PropertyValues, html, nothing } from "lit";
 import { CLASSES } from "../../client/enrolment.js";
-import { SECURITY_LABELS } from "../../client/contributions.ts";
+import { securityCodings } from "../../client/contributions.ts";
 import type { Fhir } from "../../client/fhir.js";
 import { sodium } from "../../client/sodium.js";
 import { toHex } from "../../msgpack.js";
@@ -11,7 +11,6 @@ import { Part } from "../parts/part.js";
 import "../records/texts.ts";
 
 const SUGGESTION_PAUSE_MS = 600;
-const CODE_SYSTEMS = "http://terminology.hl7.org/CodeSystem";
 const SENSITIVE_CATEGORIES: string[] = CLASSES.filter((category: string) => category !== "general");
 
 class NoteCategories extends Part {
@@ -50,10 +49,8 @@ class NoteCategories extends Part {
     const suggested = await this.#suggest(text);
     const chosen = this.#chosen(suggested);
     if (chosen.length === suggested.length && chosen.every((category) => suggested.includes(category))) return undefined;
-    const codes = chosen.map((category) => SECURITY_LABELS[category]?.[1] ?? "PHY");
     return {
-      security: [{ system: `${CODE_SYSTEMS}/v3-Confidentiality`, code: chosen.length > 0 ? "R" : "N" },
-        ...codes.map((code) => ({ system: `${CODE_SYSTEMS}/v3-ActCode`, code }))],
+      security: securityCodings(chosen),
       tag: [{ system: "urn:consilium:categories-chosen", code: toHex(sodium.crypto_hash_sha256(new TextEncoder().encode(text))) }],
     };
   }

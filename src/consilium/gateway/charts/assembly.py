@@ -51,7 +51,13 @@ PATIENT_SUPPLIED: Final = {
     "display": "Patient-supplied",
 }
 """Tags a record whose author on the ledger is the patient."""
-PATIENT_SUPPLIED_TYPES: Final = ("DocumentReference", "Immunization", "Observation")
+PATIENT_SUPPLIED_TYPES: Final = (
+    "AllergyIntolerance",
+    "DocumentReference",
+    "Immunization",
+    "MedicationStatement",
+    "Observation",
+)
 """The types that a patient may supply. Other content from a patient is served as a Binary, so that it cannot be
 mistaken for an order or a diagnosis.
 """
