@@ -1,7 +1,7 @@
 // The chart's panel with the cards of the hook `patient-view`: alerts, overdue care, adherence and risk estimates.
 
 import { html } from "lit";
-import { type Card, cardView, limitsView } from "../parts/cds-cards.ts";
+import { type Card, cardsView } from "../parts/cds-cards.ts";
 import { Api, t } from "../parts/kit.ts";
 import { Part } from "../parts/part.js";
 import "../parts/refusal.js";
@@ -34,7 +34,7 @@ class DecisionSupportPanel extends Part {
   override render(): unknown {
     if (this.#error) return html`<cs-refusal .error=${this.#error} .retry=${() => this.#load()}></cs-refusal>`;
     if (!this.#cards) return html`<p class="busy" role="status">${t("shell.loading")}</p>`;
-    return html`<div class="cds-cards"><h3>${t("cds.results")}</h3>${this.#cards.map(cardView)}${limitsView(this.#cards)}
+    return html`<div class="cds-cards"><h3>${t("cds.results")}</h3>${cardsView(this.#cards)}
       <p class="soft">${t("cds.adherenceLimit")}</p>
       <p><button class="link" @click=${() => this.#load()}>${t("cds.retry")}</button></p></div>`;
   }

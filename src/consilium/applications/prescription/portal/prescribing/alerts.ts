@@ -1,7 +1,7 @@
 // The decision support cards for a prescription that is about to be signed, from the gateway's `order-sign` service.
 
-import { html, nothing, type PropertyValues, type TemplateResult } from "lit";
-import { type Card, cardView, limitsView, type Reason } from "consilium-web/portal/parts/cds-cards.ts";
+import { html, nothing, type PropertyValues, render, type TemplateResult } from "lit";
+import { type Card, cardsView, type Reason } from "consilium-web/portal/parts/cds-cards.ts";
 import { t, tag } from "consilium-web/portal/parts/kit.ts";
 import { Part } from "consilium-web/portal/parts/part.js";
 import type { Shift } from "consilium-web/portal/shift/shift.js";
@@ -74,14 +74,33 @@ export class Alerts extends Part {
     return (await post<{ cards: Card[] }>(shift, this.purpose, SERVICE, { hook: "order-sign", hookInstance: crypto.randomUUID(), context })).cards;
   }
 
+  /** The place under the drug's name, if this element is at the end of an order form. */
+  get #cardContainer(): HTMLElement | null {
+    return this.closest("cs-order-form")?.querySelector(".order-alerts") ?? null;
+  }
+
   override render(): unknown {
+    return html`${this.#cardContainer ? nothing : this.#cardSection()}${this.#state === "checking" ? nothing : this.#decision()}`;
+  }
+
+  override updated(): void {
+    const container = this.#cardContainer;
+    if (container) render(this.#cardSection(), container);
+  }
+
+  #cardSection(): TemplateResult {
     if (this.#state === "checking") return html`<p role="status">${t("cds.checking")}</p>`;
+    return html`<section class="cds-cards" aria-label=${t("cds.title")}><h3 class="hidden">${t("cds.title")}</h3>${this.#state === "checked" ? cardsView(this.#cards)
+      : html`${uncheckedWarning(t("cds.failed"))}<p><button class="link" @click=${() => this.#check()}>${t("cds.retry")}</button></p>`}</section>`;
+  }
+
+  /** A slow check can finish after the prescriber has scrolled past the cards, so a reminder stands beside the signature. */
+  #decision(): TemplateResult {
     const critical = this.#cards.find((card) => card.indicator === "critical");
-    return html`<section class="cds-cards" aria-label=${t("cds.title")}>
-        <h3>${t("cds.title")}</h3>
-        ${this.#state === "failed" ? html`${uncheckedWarning(t("cds.failed"))}<p><button class="link" @click=${() => this.#check()}>${t("cds.retry")}</button></p>`
-          : html`<div role="alert">${this.#cards.map(cardView)}</div>${limitsView(this.#cards)}`}
-      </section>
+    const container = this.#cardContainer;
+    const hasWarning = this.#state === "failed" || this.#cards.some((card) => card.indicator !== "info");
+    return html`${container && hasWarning ? html`<p>${tag(t("cds.warning"), "warning")}
+        <button class="link" @click=${() => container.scrollIntoView({ block: "center" })}>${t("cds.reminder")}</button></p>` : nothing}
       ${critical ? this.#overrideFields(critical.overrideReasons ?? []) : nothing}
       ${critical && !this.#reason && !this.#comment.trim() ? nothing : this.signing}`;
   }
@@ -106,5 +125,5 @@ const criticalSummaries = (cards: Card[]): string => JSON.stringify(cards.filter
 
 /** Renders the warning that an order was not checked against a chart. */
 export function uncheckedWarning(reason: string): TemplateResult {
-  return html`<div class="cds-card tone-warning" role="alert"><p><b>${tag(t("cds.warning"), "warning")} ${t("cds.notChecked")}</b></p><p>${reason}</p></div>`;
+  return html`<div class="cds-card tone-warning unchecked-drug" role="alert"><p><b>${tag(t("cds.warning"), "warning")} ${t("cds.notChecked")}</b></p><p>${reason}</p></div>`;
 }

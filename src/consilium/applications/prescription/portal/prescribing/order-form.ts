@@ -42,12 +42,15 @@ function initialValues(productText: string, earlier?: Order): OrderValues {
 }
 
 class OrderForm extends Part {
-  static override properties = { shift: { attribute: false }, earlier: { attribute: false }, searchText: { attribute: false }, footer: { attribute: false } };
+  static override properties = { shift: { attribute: false }, earlier: { attribute: false }, searchText: { attribute: false }, footer: { attribute: false },
+    warning: { attribute: false } };
   declare shift: Shift;
   /** The copy of an earlier order, if this is a refill. Its medication cannot be changed. */
   declare earlier: Order | undefined;
   declare searchText: string | undefined;
   declare footer: (state: OrderState) => unknown;
+  /** A warning that appears under the name of any drug. A <cs-cds-cards> in the footer puts its alerts there too. */
+  declare warning: unknown;
   #medication: Order | null = null;
   #values = initialValues("");
   /** A refill keeps the earlier dosage and quantity exactly, until the prescriber changes them. */
@@ -73,7 +76,7 @@ class OrderForm extends Part {
     this.#medication = { medicationCodeableConcept: { text: name, ...(code && { coding: [{ system, code }] }) } };
     this.#update(() => (this.#values = initialValues(`${name} ${form}`)));
     await this.updateComplete;
-    this.querySelector<HTMLElement>(this.#values.dose ? "[name=frequency]" : "[name=dose]")?.focus();
+    this.querySelector<HTMLElement>(this.#values.dose ? "[name=frequency]" : "[name=dose]")?.focus({ preventScroll: true });
   };
 
   #order(medication: Order): Order | null {
@@ -90,7 +93,8 @@ class OrderForm extends Part {
     if (!medication) return html`<cs-drug-search .shift=${this.shift} .text=${this.searchText ?? ""} .pick=${this.#pick}></cs-drug-search>`;
     const order = this.#order(medication);
     return html`<h3 class="medicine">${titleOf(medication)} ${isCoded(medication) ? nothing : tag(t("prescribe.notChecked"), "warning")}</h3>
-      ${isCoded(medication) ? nothing : html`<p>${t("prescribe.notChecked.why")}</p>`}
+      ${this.warning}<div class="order-alerts"></div>
+      ${isCoded(medication) ? nothing : html`<p class="soft">${t("prescribe.notChecked.why")}</p>`}
       ${this.earlier ? nothing : html`<p><button class="link" @click=${() => this.#update(() => (this.#medication = null))}>${t("prescribe.changeDrug")}</button></p>`}
       ${this.#keepsDosage ? this.#earlierDosage() : this.#dosageFields()}${this.#quantityFields()}
       <p class="order-summary" role="status">${order ? summaryOf(order) : t("prescribe.incomplete")}</p>

@@ -82,10 +82,9 @@ class PaperPrescribing extends Part {
   }
 
   #orderForm(): TemplateResult {
-    const footer = (state: OrderState): unknown => html`${uncheckedWarning(t("prescribe.paper.unchecked"))}
-      ${state.order ? html`${reasonField(this.#duplicateReason, (reason) => (this.#duplicateReason = reason))}
+    const footer = (state: OrderState): unknown => html`${state.order ? html`${reasonField(this.#duplicateReason, (reason) => (this.#duplicateReason = reason))}
         ${signButton(this.shift, (wallet) => this.#sign(wallet, state.order!, state))}` : nothing}`;
-    return html`<cs-order-form .shift=${this.shift} .footer=${footer}></cs-order-form>`;
+    return html`<cs-order-form .shift=${this.shift} .warning=${uncheckedWarning(t("prescribe.paper.unchecked"))} .footer=${footer}></cs-order-form>`;
   }
 
   async #sign(wallet: Wallet, order: Order, { validityDays, country }: OrderState): Promise<void> {
