@@ -32,6 +32,8 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
                 "sender": order.sender,
                 "sent_ms": order.sent_ms,
                 "allergies": order.allergies,
+                "chart": order.chart,
+                "stop": order.stop,
             },
         )
 

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from consilium.applications.prescription.model import permits
-from consilium.applications.prescription.model.delivery import Inbox, NewOrder
+from consilium.applications.prescription.model.delivery import Inbox, NewOrder, SharedChart
 from consilium.client import PatientChannel, Session, new_id
 
 APPLICATION: Final = "prescription"
@@ -37,6 +37,7 @@ async def send(
     permit: permits.Permit,
     *,
     allergies: Sequence[str] | None = None,
+    chart: SharedChart | None = None,
     patient: bytes | None = None,
 ) -> str:
     """Put a prescription on a pharmacy's worklist.
@@ -45,6 +46,7 @@ async def send(
         pharmacy: The pharmacy's id.
         permit: The permit that `allow` has signed for this pharmacy.
         allergies: The patient's allergies for the pharmacist, or None to share nothing.
+        chart: The allergens and current medicines against which the pharmacy checks the prescription.
         patient: The patient, if the session is a representative's.
 
     Returns:
@@ -55,7 +57,7 @@ async def send(
     """
     channel = await PatientChannel.open(session, APPLICATION, pharmacy, patient)
     order = NewOrder(
-        new_id().hex(), permits.write(permit).decode(), None if allergies is None else tuple(allergies)
+        new_id().hex(), permits.write(permit).decode(), None if allergies is None else tuple(allergies), chart
     )
     await channel.call("send", order)
     return order.id

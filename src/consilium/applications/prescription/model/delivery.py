@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import date
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -11,33 +12,86 @@ from consilium.applications.prescription.model.slip import View
 
 ALLERGIES_MAX: Final = 40
 ALLERGY_CHARS_MAX: Final = 160
+MEDICINES_MAX: Final = 100
+CODES_MAX: Final = 4
+DETAILS_CHARS_MAX: Final = 400
 
 OrderState = Literal["sent", "accepted", "ready", "returned", "withdrawn"]
 ReturnReason = Literal["", "ask-prescriber", "not-collected", "out-of-stock", "unavailable"]
 OrderId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 Allergy = Annotated[str, msgspec.Meta(min_length=1, max_length=ALLERGY_CHARS_MAX)]
+ShortText = Annotated[str, msgspec.Meta(max_length=ALLERGY_CHARS_MAX)]
 
 
 class DeliveredPrescription(msgspec.Struct, frozen=True):
-    """A prescription that its issuer keeps for the patient. Anyone who has `code` can collect the medicine."""
+    """A prescription that its issuer keeps for the patient. Anyone who has `code` can collect the medicine.
+
+    In an inbox, `is_ordinary` means that the prescription is neither sensitive nor kept out of the chart.
+    """
 
     code: str
     medicine: str
     issued_ms: int
+    is_ordinary: bool = False
 
 
-class NewOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SharedItem(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An allergen or a medicine on a patient's list.
+
+    Attributes:
+        codes: Pairs of a code system and a code.
+        details: A medicine's dosage and the list's warnings about it.
+        is_certain: False if the record is unconfirmed, paused or the patient's own report.
+        is_prescribed: Whether this is the ordered medicine itself, which is no duplicate.
+        is_not_drug: Whether the record calls the allergen a food or an environmental one.
+    """
+
+    name: ShortText
+    codes: Annotated[tuple[tuple[ShortText, ShortText], ...], msgspec.Meta(max_length=CODES_MAX)] = ()
+    details: Annotated[str, msgspec.Meta(max_length=DETAILS_CHARS_MAX)] = ""
+    is_certain: bool = True
+    is_prescribed: bool = False
+    is_not_drug: bool = False
+
+
+class SharedChart(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A patient's ordinary allergens and current medicines. `is_incomplete` means that some did not load or fit."""
+
+    allergens: Annotated[tuple[SharedItem, ...], msgspec.Meta(max_length=ALLERGIES_MAX)] = ()
+    medicines: Annotated[tuple[SharedItem, ...], msgspec.Meta(max_length=MEDICINES_MAX)] = ()
+    is_incomplete: bool = False
+
+
+class SharedStop(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A prescriber's stop, pause or change of the ordered medicine, as the patient's chart showed it."""
+
+    status: Literal["stopped", "paused", "changed"]
+    day: date
+
+    @property
+    def warning(self) -> str:
+        """The sentence that warns the pharmacist."""
+        return (
+            f"A prescriber {self.status} this medicine on {self.day}. Ask the prescriber before you dispense."
+        )
+
+
+class NewOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A patient's request that a pharmacy prepare a prescription.
 
     Attributes:
         id: 16 random bytes in hexadecimal. A repeated request with the same id has no second effect.
         permit: The text of a permit for this pharmacy.
         allergies: The allergies in the patient's chart, or None if the patient does not share them.
+        chart: What the pharmacy checks the prescription against, or None if the patient does not share it.
+        stop: A prescriber's stop, pause or change of this medicine.
     """
 
     id: OrderId
     permit: Annotated[str, msgspec.Meta(max_length=PERMIT_BYTES_MAX)]
     allergies: Annotated[tuple[Allergy, ...], msgspec.Meta(max_length=ALLERGIES_MAX)] | None = None
+    chart: SharedChart | None = None
+    stop: SharedStop | None = None
 
 
 class OrderStatus(msgspec.Struct, frozen=True):
@@ -92,6 +146,8 @@ class PharmacyOrder(msgspec.Struct, frozen=True, kw_only=True):
     parts_left: int | None = None
     is_confidential: bool = True
     reason: ReturnReason = ""
+    chart: SharedChart | None = None
+    stop: SharedStop | None = None
 
     @property
     def is_open(self) -> bool:
@@ -99,8 +155,10 @@ class PharmacyOrder(msgspec.Struct, frozen=True, kw_only=True):
         return self.state in ("sent", "accepted", "ready")
 
     def ended(self, state: Literal["returned", "withdrawn"], number: int) -> PharmacyOrder:
-        """Return the order in a final state, without the permit and the allergies."""
-        return msgspec.structs.replace(self, state=state, number=number, permit="", allergies=None)
+        """Return the order in a final state, without the permit and what the patient attached."""
+        return msgspec.structs.replace(
+            self, state=state, number=number, permit="", allergies=None, chart=None, stop=None
+        )
 
 
 def reference_of(slip: View) -> str:

@@ -8,7 +8,7 @@ import "consilium-web/portal/parts/refusal.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import "./packs.ts";
-import { patientFacts } from "./patient-facts.ts";
+import { patientFacts, pharmacyAlerts } from "./patient-facts.ts";
 import { amount, dosageText } from "./words.js";
 
 const RETURN_REASONS = ["out-of-stock", "ask-prescriber", "not-collected"];
@@ -48,6 +48,7 @@ class Filling extends Part {
       <cs-refusal .error=${this.problem}></cs-refusal>
       <h2 class="medicine">${seen.medicine}</h2>
       ${seen.product ? html`<p>${seen.product}</p>` : nothing}
+      ${pharmacyAlerts(this.shown)}
       <p class="whom">${seen.patient ? t("fill.for", { patient: seen.patient }) : t("fill.unnamed")}</p>
       ${patientFacts(this.session, this.shown, this.hasGiven)}
       <p>${how || t("fill.undirected")}</p>

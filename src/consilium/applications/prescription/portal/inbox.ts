@@ -14,6 +14,8 @@ export interface Delivered {
   code: string;
   medicine: string;
   issuer: string;
+  /** Whether it is neither sensitive nor kept out of the chart. */
+  is_ordinary?: boolean;
 }
 
 export interface Order {
@@ -43,7 +45,7 @@ async function inboxAt(session: Session, institution: string, patient: string): 
     const accreditations = await Promise.all(TASKS.map((task) => session.state("accredited", institution, task)));
     if (!accreditations.some(Boolean)) return inbox;
     const { prescriptions, orders } = await channelTo(session, institution, patient).call<Inbox>("inbox");
-    inbox.prescriptions = prescriptions.map(({ code, medicine }) => ({ code, medicine, issuer: institution }));
+    inbox.prescriptions = prescriptions.map((prescription) => ({ ...prescription, issuer: institution }));
     inbox.orders = orders.map((order) => ({ ...order, pharmacy: institution }));
   } catch (error) {
     if (!(error instanceof Refused)) throw error;

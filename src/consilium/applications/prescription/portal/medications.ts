@@ -29,6 +29,7 @@ export interface Medicine extends Kept {
   refusal?: Refused | null;
   /** The institution that keeps the code for the patient, if one does. */
   issuer?: string;
+  isOrdinary?: boolean;
   order?: Order;
 }
 
@@ -63,7 +64,8 @@ export async function loadMedicines(session: Session, home: PersonStorage, addre
     const medicine = await lookUp(session, slip);
     const reference = readSlip(slip.code).place(0);
     const ownOrders = orders.filter((order) => order.prescription === reference);
-    medicine.issuer = prescriptions.find(({ code }) => code === slip.code)?.issuer;
+    const delivery = prescriptions.find(({ code }) => code === slip.code);
+    [medicine.issuer, medicine.isOrdinary] = [delivery?.issuer, delivery?.is_ordinary];
     medicine.order = medicine.found ? currentOrder(ownOrders, medicine.found.state.pharmacy, medicine.found.number) : undefined;
     return medicine;
   }));
@@ -76,7 +78,7 @@ export const unreachedNotices = (session: Session, unreached: string[]): unknown
   unreached.map((institution) => html`<p class="soft">${sentence("medicines.unreached", { who: name(session, institution) })}</p>`);
 
 /** Returns the identifier of the prescription's entry in the chart, as `resource_id` in workflows/chart_entries.py does. */
-function chartIdentifier(code: string) {
+export function chartIdentifier(code: string) {
   const digest = tagged("consilium/prescription/chart/1", readSlip(code).documentKey);
   return { system: ORDER_SYSTEM, value: `rx-${toHex(digest.subarray(0, 16))}` };
 }
@@ -106,7 +108,7 @@ function stateOf(found: Found): NonNullable<PortalRecord["prescription"]>["state
   return state === "issued" || state === "claimed" ? "expired" : "dispensed";
 }
 
-function recordOf(session: Session, { code, medicine, found, order }: Medicine): PortalRecord | null {
+export function recordOf(session: Session, { code, medicine, found, order }: Medicine): PortalRecord | null {
   const request = found?.text ? requestOf(found) : undefined;
   if (!found || !request) return null;
   const resource = { ...request, identifier: [request.identifier ?? [], chartIdentifier(code)].flat() };

@@ -200,6 +200,10 @@ async def _respond(
     known_account: bytes | None = None,
 ) -> Response:
     status = await dispensing_point.with_text(status)
+    # Saving a dispensed prescription deletes its order, so the order is read first.
+    own_order = await PharmacyOrders.at(context.session, context.database).own_order(status)
+    if own_order is not None and own_order.stop is not None:
+        strict.note(own_order.stop.warning)
     if known_account is None and status.text is not None and not account_of(status.text.prescription.patient):
         known_account = await _patient_account(context, status.text)
     _, summary = await dispensing_point.save(status, account=known_account)

@@ -6,6 +6,7 @@ Each action quotes the version number that the page showed, so a double click or
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -20,12 +21,17 @@ from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats import display, typed_orders
 from consilium.applications.prescription.model import permits, slip as slips
-from consilium.applications.prescription.model.delivery import ReturnReason
+from consilium.applications.prescription.model.delivery import (
+    PharmacyOrder,
+    ReturnReason,
+    SharedChart,
+    SharedStop,
+)
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes.shared import is_readable, require_readable
-from consilium.applications.prescription.workflows import prescribing
+from consilium.applications.prescription.workflows import pharmacy_alerts, prescribing
 from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
@@ -108,7 +114,8 @@ class Shown(msgspec.Struct, frozen=True):
 
     `is_held` means that this pharmacy holds it, `is_last` that it made the last dispensing and can reverse it, and
     `is_whole` that the code can sign. `how` is the dosage as text, and `dosage` has its FHIR elements.
-    `allergies` are those that the patient sent with an order at `ordered_ms`, or None if they are unavailable.
+    The patient sent `allergies`, `chart` and `stop` with an order at `ordered_ms`, and each is None if she did not.
+    `alerts` are the CDS Hooks cards that result from them.
     """
 
     slip: str
@@ -125,6 +132,9 @@ class Shown(msgspec.Struct, frozen=True):
     ordered_ms: int | None
     allergies: tuple[str, ...] | None
     is_death_reported: bool
+    chart: SharedChart | None
+    stop: SharedStop | None
+    alerts: list[dict[str, Any]]
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -338,6 +348,16 @@ def _require_newest(status: SlipStatus, shown_version: int) -> None:
         raise GIVEN_MEANWHILE("the prescription has changed since it was shown")
 
 
+async def _alerts(desk: Desk, status: SlipStatus, own_order: PharmacyOrder | None) -> list[dict[str, Any]]:
+    if own_order is None or status.text is None:
+        return []
+    tables = await terminology_of(_database(desk))
+    cards = await asyncio.to_thread(
+        pharmacy_alerts.check, status.text.prescription, own_order, tables, desk.session.clock_ms
+    )
+    return [card.to_json() for card in cards]
+
+
 async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View) -> Shown:
     status = await client.show(dispensing_point.session, await client.look(dispensing_point.session, slip))
     _, summary = await dispensing_point.save(await require_readable(desk, status))
@@ -345,8 +365,8 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
     if account is not None:
         desk.log_read([account])
     (patient_order,) = await _orders(desk).find(slip)
-    # A patient can order another person's prescription, and their own allergies must not be shown as that person's.
-    allergies = patient_order.allergies if patient_order and patient_order.patient == account else None
+    own_order = await _orders(desk).own_order(status)
+    allergies, chart = (own_order.allergies, own_order.chart) if own_order else (None, None)
     pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last
     return Shown(
         slip=slip.code,
@@ -360,8 +380,11 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
         prescriber="" if status.text is None else display.prescriber_of(status.text.prescription),
         account=account.hex() if account else None,
         is_ready=patient_order is not None and patient_order.state == "ready",
-        ordered_ms=patient_order.sent_ms if patient_order and allergies is not None else None,
+        ordered_ms=own_order.sent_ms if own_order and (allergies, chart) != (None, None) else None,
         allergies=allergies,
+        chart=chart,
+        stop=own_order.stop if own_order else None,
+        alerts=await _alerts(desk, status, own_order),
         is_death_reported=account is not None
         and bool(await deaths.stages(desk.session, desk.database, [account])),
     )

@@ -25,7 +25,7 @@ async def worklist(context: Context, request: Request) -> Response:
 
 
 async def details(context: Context, request: Request) -> Response:
-    """Return a prescription with the patient's date of birth, the prescriber and the shared allergies."""
+    """Return a prescription with the patient's date of birth, the prescriber, the shared lists and the alerts."""
     prescription = await staff.look(context.desk, staff.Look(request.value.token))
     return Response(prescription, patients=_accounts([prescription.account]))
 

@@ -62,10 +62,10 @@ class Journey:
         with self.database.write() as transaction:
             return calls.CALLS[name].handler(transaction, replace(request, **changes))
 
-    async def send(self, slip, allergies=None, pharmacy=None, **changes):
+    async def send(self, slip, allergies=None, pharmacy=None, *, chart=None, stop=None, **changes):
         pharmacy = pharmacy or self.here.linden.identity
         permit = await client.allow(self.here.harbour, slip, pharmacy, later(self.here.care, DAY_MS))
-        new_order = NewOrder(new_id().hex(), permits.write(permit).decode(), allergies)
+        new_order = NewOrder(new_id().hex(), permits.write(permit).decode(), allergies, chart, stop)
         self.call("send", new_order, **changes)
         return new_order
 

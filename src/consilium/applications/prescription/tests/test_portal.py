@@ -147,7 +147,7 @@ async def _fetched(
     await counter.keyboard.type(f"consilium:slip/{ramipril}\n")  # and gives nothing of the one before
     await counter.get_by_role("heading", name="Ramipril").wait_for()
     await counter.get_by_text("For Ada").wait_for()
-    await counter.get_by_text("The allergies are unavailable").wait_for()
+    await counter.get_by_text("Nothing was shared").wait_for()
     await counter.get_by_text("Give a part").click()
     await counter.get_by_label("How much, in tablets?").fill("6")
     await pharmacist.look("filling")
@@ -244,9 +244,9 @@ async def _order_a_delivered_prescription(
     await cluster.wait_level()
     portal, counter = patient.page, pharmacist.page
 
-    async def send_and_open(*, may_write: bool) -> None:
+    async def send_and_open(*, may_write: bool, shares_lists: bool) -> None:
         await portal.get_by_role("button", name="Send to a pharmacy").click()
-        await portal.get_by_label("Let the pharmacist see the allergies").check()
+        await portal.get_by_label("Let the pharmacist see the allergies").set_checked(shares_lists)
         await portal.get_by_label("Let this pharmacy add to the chart").set_checked(may_write)
         await portal.get_by_role("button", name="Send", exact=True).click()
         await portal.get_by_text("It has been sent to").wait_for()
@@ -263,14 +263,15 @@ async def _order_a_delivered_prescription(
 
     await patient.turn_to("medicines")
     await portal.get_by_role("link", name="Amoxicillin").click()
-    await send_and_open(may_write=False)
+    await send_and_open(may_write=False, shares_lists=False)
+    await counter.get_by_text("Nothing was shared").wait_for()
     await counter.get_by_role("button", name="Return it").click()
     await counter.get_by_label("Reason for the patient").select_option("out-of-stock")
     await counter.get_by_role("dialog").get_by_role("button", name="Return it").click()
     await counter.get_by_text("Any pharmacy can give it now.").wait_for()
     await check_status("The medicine is out of stock.")
 
-    await send_and_open(may_write=True)
+    await send_and_open(may_write=True, shares_lists=True)
     await expect(counter.get_by_role("region", name="Allergies")).to_contain_text("Latex")
     await expect(counter.locator("cs-filling")).to_contain_text(re.compile("Born .*December.* 1985"))
     await expect(counter.locator("cs-filling")).to_contain_text("Prescribed by Dr Lee")

@@ -54,7 +54,7 @@ async def check(
         if account is not None and order_account not in (None, account):
             raise Refused("cli.bad_value", "--chart: the order is for another patient")
         resources_by_patient.setdefault(order_account or account, []).extend(
-            _resources(order.prescription, _order_id(position))
+            order_resources(order.prescription, _order_id(position))
         )
     cards = []
     for patient, resources in resources_by_patient.items():
@@ -91,7 +91,7 @@ def _order_id(position: int) -> str:
     return f"order-{position + 1}"
 
 
-def _resources(prescription: Prescription, resource_id: str) -> list[dict[str, Any]]:
+def order_resources(prescription: Prescription, resource_id: str) -> list[dict[str, Any]]:
     """Return a prescription's MedicationRequest with a new id, and the Medications to which it refers."""
     document = document_of(prescription.bundle)
     requests = document.of("MedicationRequest")

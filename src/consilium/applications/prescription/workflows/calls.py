@@ -37,8 +37,11 @@ def inbox(transaction: DatabaseTransaction, request: PatientRequest) -> Inbox:
     """Return the prescriptions and orders that the caller may see. After the patient's death, there are none."""
     if request.death_ms is not None and request.death_ms <= request.time_ms:
         return Inbox([], [])
+    has_declined = filing.has_declined(transaction, request.patient, "MedicationRequest")
     prescriptions = [
-        delivery.prescription
+        msgspec.structs.replace(
+            delivery.prescription, is_ordinary=not (delivery.is_confidential or has_declined)
+        )
         for delivery in deliveries.delivered_to(transaction, request.patient)
         if _may_see(transaction, request, is_confidential=delivery.is_confidential)
     ]
@@ -78,12 +81,14 @@ def send(transaction: DatabaseTransaction, request: PatientRequest) -> None:
         number=_operation_count(permit),
         permit=new_order.permit,
         allergies=new_order.allergies,
+        chart=new_order.chart,
+        stop=new_order.stop,
     )
     deliveries.put_order(transaction, order)
 
 
 def withdraw(transaction: DatabaseTransaction, request: PatientRequest) -> None:
-    """Withdraw an order and delete its allergies. The pharmacy's gateway then releases the prescription."""
+    """Withdraw an order and delete its attachment. The pharmacy's gateway then releases the prescription."""
     for order in _visible_orders(transaction, request):
         if order.id == request.value and order.is_open:
             deliveries.put_order(transaction, order.ended("withdrawn", order.number))

@@ -67,6 +67,15 @@ class PharmacyOrders:
         )
         return [order if order is not None and order.is_open else None for order in orders]
 
+    async def own_order(self, status: SlipStatus) -> PharmacyOrder | None:
+        """Return a prescription's open order if it was sent for the patient whom the prescription names.
+
+        A patient can order another person's prescription, and her attachment must not be shown as that person's.
+        """
+        (order,) = await self.find(status.slip)
+        account = None if status.text is None else account_of(status.text.prescription.patient)
+        return order if order is not None and order.patient == account else None
+
     async def accept_new(self) -> None:
         """Claim the prescriptions of the oldest new orders. An order that cannot be claimed is returned."""
         if not await self._orders_in_state("sent"):
