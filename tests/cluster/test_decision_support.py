@@ -7,6 +7,7 @@ import socket
 import subprocess
 import time
 import uuid
+from datetime import UTC, datetime
 from functools import partial
 from types import SimpleNamespace
 
@@ -400,3 +401,31 @@ async def test_consent_for_one_gene_shows_its_alert_and_reveals_nothing_about_ot
     (by_command,) = await advise(doctor, ada.wallet.identity, orders)
     assert card["summary"] == by_command.summary == "Drug-gene result: Clopidogrel (CYP2C19 poor metabolizer)"
     assert "Not checked: Azathioprine against the gene TPMT" in card["detail"]
+
+
+async def test_results_and_the_patients_reports_reach_the_hook_and_the_command(south):
+    potassium = examples.result(6.9, day=datetime.now(UTC).date().isoformat())
+    ada = await Patient.new(south.cluster, potassium)
+    subject = {"reference": f"Patient/{ada.id}"}
+    medicine = {
+        "resourceType": "MedicationStatement",
+        "status": "active",
+        "subject": subject,
+        "medicationCodeableConcept": {"text": "St John's wort"},
+    }
+    payloads = [
+        sdk.records.Payload(
+            json.dumps(report).encode(),
+            sdk.records.HeaderFields(report["resourceType"], "", "application/fhir+json"),
+        )
+        for report in (allergy(patient=subject), medicine)
+    ]
+    await sdk.records.import_records(ada.session, ada.wallet.identity, payloads)
+    await ada.consent()
+    await south.cluster.wait_level()
+    orders = [order(name) for name in ("Ramipril", "Amoxicillin", "Apixaban")]
+    cards = await settled(south.doctor, hook(ada.id, *orders), ["result", "allergy", "interaction"])
+    by_command = await advise(south.cluster.session(SOUTH, south.doctor.wallet), ada.wallet.identity, orders)
+    assert [card["summary"] for card in cards] == [card.summary for card in by_command]
+    assert {card["indicator"] for card in cards} == {"critical"}
+    assert ["The patient reported" in card["detail"] for card in cards] == [False, True, True]

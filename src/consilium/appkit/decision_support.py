@@ -33,7 +33,7 @@ PURPOSE: Final = "TREAT"
 READ_TIMEOUT_S: Final = 60.0
 COPY_WAIT_S: Final = 1.0
 _DELETED: Final = ("urn:consilium:written", "deleted")
-_PATIENT_SUPPLIED_TYPES: Final = ("Immunization", "Observation")
+_PATIENT_SUPPLIED_TYPES: Final = ("AllergyIntolerance", "Immunization", "MedicationStatement", "Observation")
 
 
 async def advise(

@@ -65,7 +65,9 @@ def load(
         tables = [rxnorm_files.read_release(file, name.strip())]
     else:
         raw = read_given(file, table_files.FILE_BYTES_MAX)
-        rules = read_rules(raw, file.name, name.strip())
+        with _transaction(node, write=False) as transaction:
+            loaded_tables = terminology.load(transaction)
+        rules = read_rules(raw, file.name, name.strip(), loaded_tables)
         tables = [rules] if rules else table_files.read_tables(raw, file.name, name.strip(), system)
     with _transaction(node, write=True) as transaction:
         summaries = [
@@ -113,6 +115,34 @@ def remove(
     return Answer({"removed": name}, f"Removed {name}.")
 
 
+@app.command("built-in", epilog=example("consilium terminology built-in off --node demo/node-0"))
+@reported
+def built_in_(state: Annotated[str, argument("STATE", "`on` or `off`.")], node: options.NodeFolder) -> Answer:
+    """Turn the built-in rules for interactions, results and diagnoses on or off.
+
+    They are on in a new installation. Allergy checks and the tables that you have loaded always apply.
+    """
+    from consilium.database import terminology
+    from consilium.formats.decision_support import built_in
+
+    if state not in ("on", "off"):
+        raise Refused("cli.bad_value", f"STATE must be `on` or `off`, not {state[:100]!r}")
+    with _transaction(node, write=True) as transaction:
+        tables = terminology.load(transaction).tables
+        if any(
+            loaded.name.casefold() == built_in.NAME and loaded != built_in.TURNED_OFF for loaded in tables
+        ):
+            raise Refused(
+                "cli.bad_value",
+                f"a loaded table is named {built_in.NAME!r}: remove it, and load it under another name",
+            )
+        if state == "off":
+            terminology.save(transaction, built_in.TURNED_OFF)
+        else:
+            terminology.remove(transaction, built_in.NAME)
+    return Answer({"built_in_rules": state}, f"The built-in rules are {state}.")
+
+
 @contextmanager
 def _transaction(folder: Path, *, write: bool) -> Iterator[DatabaseTransaction]:
     from consilium.database import open_database, terminology
@@ -125,6 +155,8 @@ def _transaction(folder: Path, *, write: bool) -> Iterator[DatabaseTransaction]:
 
 
 def _describe_contents(summary: dict[str, Any]) -> str:
+    if summary["kind"] == "setting":
+        return "turned off"
     if "rules" in summary:
         return f"{plural(summary['rules'], 'rule')}, version {summary['digest'][:12]}"
     return f"{plural(summary['codes'], 'code')} of {', '.join(summary['systems'])}"

@@ -13,7 +13,7 @@ from consilium.formats.decision_support.checks import (
     check_schedule,
     not_checked,
 )
-from consilium.formats.decision_support.rule_files import read_rules
+from consilium.formats.decision_support.rule_files import check_cells, read_rules
 from consilium.formats.decision_support.rules import Rules
 
 __all__ = [
@@ -24,6 +24,7 @@ __all__ = [
     "ChartRecord",
     "Rule",
     "Rules",
+    "check_cells",
     "check_orders",
     "check_patient",
     "check_schedule",

@@ -16,8 +16,19 @@ from consilium.formats.fhir.values import Resource
 
 Indicator = Literal["critical", "warning", "info"]
 Kind = Literal[
-    "allergy", "duplicate", "interaction", "gene", "overdue", "adherence", "risk", "not-checked", "no-alerts"
+    "allergy",
+    "duplicate",
+    "interaction",
+    "result",
+    "condition",
+    "gene",
+    "overdue",
+    "adherence",
+    "risk",
+    "not-checked",
+    "no-alerts",
 ]
+Coverage = Literal["", "checked", "unchecked-drug", "standing-limit"]
 
 INDICATORS: Final[tuple[Indicator, ...]] = ("critical", "warning", "info")
 SUMMARY_CHARS_MAX: Final = 139
@@ -100,7 +111,7 @@ class Rule(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Card:
     """A decision support alert (a CDS Hooks card). `order` refers to the draft order that it concerns, and `limits`
-    says what was not checked.
+    says what was not checked. `coverage` tells apart the cards that describe the check itself.
     """
 
     kind: Kind
@@ -111,6 +122,7 @@ class Card:
     records: tuple[ChartRecord, ...] = ()
     order: str = ""
     limits: tuple[str, ...] = ()
+    coverage: Coverage = ""
 
     def text(self) -> str:
         """Return the card as lines of plain text."""
@@ -131,6 +143,7 @@ class Card:
         ]
         extension = {
             "kind": self.kind,
+            "coverage": self.coverage,
             "order": self.order,
             "paragraphs": [*map(one_line, self.paragraphs), *self._notices()],
             "records": [_without_empty(record) for record in records],

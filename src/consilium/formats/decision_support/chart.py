@@ -193,11 +193,16 @@ class Chart:
         lists = (self.medication_list, self._list_of(is_confirmed=False))
         for group, own_links in ((group, own_list.links) for own_list in lists for group in own_list.groups):
             drugs: list[IdentifiedDrug] = []
+            sites: set[Site] = set()
             for record, is_certain in self._taken_records(group, own_links):
                 drug = self.drug_of(record.resource)
                 ordered_drug = drugs_by_order.get(links.order_of(record))
                 is_listed = record in group.shown and ordered_drug is None
+                site = site_of(record.resource, self._references, self.rules.tables)
+                # A gel on the list must not hide tablets of the same substance.
+                is_listed |= site == "systemic" and site not in sites and ordered_drug is None
                 if is_listed or _adds_substance(drug, [*drugs, ordered_drug] if ordered_drug else drugs):
+                    sites.add(site)
                     drugs.append(drug)
                     drugs_by_order.setdefault(links.order_of(record), drug)
                     # A prescription that follows a decision renews the orders for which the decision stands.
@@ -206,8 +211,10 @@ class Chart:
                         order.resource
                         for order in (group.records if is_decision else links.orders_since(record))
                     )
-                    is_confirmed = is_certain and record.entry.is_confirmed
-                    medications.append(Medication(record.resource, drug, record.entry, is_confirmed, orders))
+                    is_confirmed = is_certain and (record.entry.is_confirmed or _is_report(record.entry))
+                    medications.append(
+                        Medication(record.resource, drug, record.entry, is_confirmed, orders, site)
+                    )
         return sorted(medications, key=lambda medication: -medication.records[0].recorded_ms)
 
     def _taken_records(
@@ -233,6 +240,26 @@ class Chart:
                 continue
             if (certainty := is_current(_without_conversion_mark(record.entry), self.today)) is not Truth.NO:
                 yield record, certainty is Truth.YES and record.type == "MedicationAdministration"
+
+    @cached_property
+    def ended_medications(self) -> list[tuple[Medication, date]]:
+        """The past medications whose last day is known, from a prescriber's stop or from a record's period."""
+        medications = []
+        for group in self.medication_list.groups:
+            ends = (
+                [(group.stop, group.stop.own_date)]
+                if group.stop
+                else [(record, record.ended_on) for record in group.records]
+            )
+            days = {
+                record.entry: end.start.date()
+                for record, end in ends
+                if end and occurred(record.resource) is not Truth.NO
+            }
+            if days and not group.current:
+                record, day = max(days.items(), key=lambda pair: pair[1])
+                medications.append((Medication(record.resource, self.drug_of(record.resource), record), day))
+        return medications
 
     @cached_property
     def results(self) -> dict[str, list[Result]]:

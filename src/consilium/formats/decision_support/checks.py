@@ -2,7 +2,8 @@
 
 There are three answers: an alert, `no-alerts` for what was checked, and `not-checked`. A *gap* is something in this
 chart or order that could not be evaluated, and it gets a `not-checked` warning. A *limit* is a check for which there is
-no table or no readable result. Limits are listed on one card, so that they add no alert.
+no table or no readable result. Limits are listed on one card, so that they add no alert. A *standing limit* is a
+gap that comes from the reader's access and is the same for every order, so it gets one quiet card.
 """
 
 from __future__ import annotations
@@ -12,10 +13,12 @@ from dataclasses import replace
 from typing import Final
 
 from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
-from consilium.formats.decision_support import medication_rules as medications
+from consilium.formats.decision_support import built_in, medication_rules as medications
+from consilium.formats.decision_support.built_in_checks import built_in_cards, needed_tests, washout_cards
 from consilium.formats.decision_support.cards import INDICATORS, Card, ChartRecord, Rule
 from consilium.formats.decision_support.chart import Chart, Medication
 from consilium.formats.decision_support.gene_rules import gene_cards, has_gene_result
+from consilium.formats.decision_support.results import AGE, TESTS
 from consilium.formats.decision_support.rules import TermIndex
 from consilium.formats.decision_support.schedule_rules import overdue_cards
 from consilium.formats.decision_support.substances import IdentifiedDrug
@@ -35,6 +38,7 @@ reveal whether a record is withheld.
 OWN_RECORDS_ONLY: Final = (
     "The patient has not shared all general records with you, so other institutions' records may be missing."
 )
+NO_SENSITIVE_RECORDS: Final = "Your roles or the application's scopes exclude sensitive records."
 MISSING_RECORDS: Final = "Some records that you may read could not be retrieved."
 NO_ACCESS: Final = "The patient is not known here, or you may not read the chart."
 _COVERAGE: Final = Rule("coverage check")
@@ -70,12 +74,18 @@ def check_orders(
         for medication in chart.medications
         if not any(medications.is_replaced_by(medication, order) for order in orders)
     ]
+    current_records = {medication.record for medication in current_medications}
+    replaced_medications = [
+        medication for medication in chart.medications if medication.record not in current_records
+    ]
     cards, limits = list[Card](), list[str]()
     for position, order in enumerate(selected_drafts):
         other_medications = [*current_medications, *unselected_drafts, *selected_drafts[:position]]
         cards += medications.allergy_cards(chart, order)
         cards += medications.duplicate_cards(chart, order, other_medications)
         cards += medications.interaction_cards(chart, order, other_medications)
+        cards += built_in_cards(chart, order, other_medications)
+        cards += washout_cards(chart, order, replaced_medications)
         cards += gene_cards(chart, order, limits)
     unchecked_types = {str(resource.get("resourceType")) for resource in resources} - {
         *ORDER_TYPES,
@@ -86,36 +96,50 @@ def check_orders(
         limits.append(
             f"Not checked: {_format_names(sorted(unchecked_types))}. Only medication orders are checked."
         )
+    gaps, standing_cards = _separate_standing_limits(gaps)
     if not selected_drafts:
         summary = "Not checked: there is no medication order"
-        return _finalise_cards([Card("not-checked", "info", summary, (), _COVERAGE)], [*gaps], limits, [])
+        return (
+            _finalise_cards([Card("not-checked", "info", summary, (), _COVERAGE)], gaps, limits, [])
+            + standing_cards
+        )
     identification_gaps, sources = _identification_gaps(
         chart, selected_drafts, [*current_medications, *unselected_drafts]
     )
     limits += _limits(chart, selected_drafts)
-    order_names = _format_names(draft.drug.name for draft in selected_drafts)
-    checked = (
-        f"Checked for drug allergies and duplicate therapy, including classes and prodrugs: {order_names}."
-    )
-    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources, [checked])
+    tests = needed_tests(chart, selected_drafts)
+    for result in (
+        result for test in tests for result in chart.results.get(test, ()) if result.quantity is None
+    ):
+        gaps.append(
+            f"This result was not checked, because its value or unit is not understood: {result.description}."
+        )
+        sources.append(result.record)
+    cards = _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources)
+    return [*(_with_coverage(card, chart, selected_drafts, tests) for card in cards), *standing_cards]
 
 
 def check_patient(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
     """List the drug allergies, check the current medications, and report overdue screening and vaccinations."""
-    cards, limits, gaps = list[Card](), list[str](), list(gaps)
+    cards, limits = list[Card](), list[str]()
+    gaps, standing_cards = _separate_standing_limits(gaps)
     medications_by_drug: dict[object, Medication] = {}
     for medication in chart.medications:
         if medication.is_certain:
             drug = medication.drug
-            medications_by_drug.setdefault(drug.substances if drug.is_complete else drug.name, medication)
+            medications_by_drug.setdefault(
+                (drug.substances if drug.is_complete else drug.name, medication.site), medication
+            )
     current_medications = list(medications_by_drug.values())
     for position, medication in enumerate(current_medications):
         cards += medications.allergy_cards(chart, medication)
         cards += medications.interaction_cards(chart, medication, current_medications[:position])
+        cards += built_in_cards(chart, medication, current_medications[:position])
         cards += [card for card in gene_cards(chart, medication, limits) if card.indicator != "info"]
     if allergies := [allergy for allergy in chart.allergies if allergy.may_be_drug]:
         names = (
             f"{allergy.allergen.name}{'' if allergy.is_certain else ' (unconfirmed)'}"
+            f"{' (reported by the patient)' if allergy.record.is_patient_supplied else ''}"
             for allergy in allergies
         )
         cards.append(
@@ -133,7 +157,7 @@ def check_patient(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
     )
     limits += _limits(chart, current_medications)
     cards += _check_overdue(chart, gaps, limits)
-    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources)
+    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources) + standing_cards
 
 
 def check_schedule(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
@@ -152,6 +176,53 @@ def not_checked(reason: str) -> list[Card]:
 def unreadable(error_code: str) -> list[Card]:
     """Return the card for a chart that could not be read because of an error."""
     return not_checked(f"The chart cannot be read at present ({error_code}).")
+
+
+def _separate_standing_limits(gaps: Iterable[str]) -> tuple[list[str], list[Card]]:
+    """Return the gaps that deserve a warning, and at most one quiet card for the others."""
+    gaps = list(gaps)
+    standing_limits = tuple(gap for gap in gaps if gap.endswith((OWN_RECORDS_ONLY, NO_SENSITIVE_RECORDS)))
+    summary = "Only the records that you may read were checked"
+    card = Card("not-checked", "info", summary, standing_limits, _COVERAGE, coverage="standing-limit")
+    return [gap for gap in gaps if gap not in standing_limits], [card] if standing_limits else []
+
+
+def _with_coverage(card: Card, chart: Chart, drafts: Sequence[Medication], tests: Sequence[str]) -> Card:
+    """Make the warning about gaps name an unknown ordered drug, and make `no-alerts` say what was checked."""
+    if card.kind == "not-checked" and (
+        unknown_drafts := [draft for draft in drafts if not draft.drug.is_complete]
+    ):
+        summary = f"Drug not checked: {_format_names(draft.drug.name for draft in unknown_drafts)}"
+        if any(draft.drug.classes or draft.drug.substances for draft in unknown_drafts):
+            summary = summary.replace("not checked", "only partly checked", 1)
+        return replace(card, summary=summary, order=unknown_drafts[0].order, coverage="unchecked-drug")
+    if card.kind != "no-alerts":
+        return card
+    rules, order_names = chart.rules, _format_names(draft.drug.name for draft in drafts)
+    notes = [
+        f"Checked for drug allergies and duplicate therapy, including classes and prodrugs: {order_names}."
+    ]
+    if rules.built_in_rules:
+        notes.append(
+            "The built-in rules checked the current medications and diagnoses for the best-known interactions and "
+            f"contraindications. {built_in.NOT_REVIEWED}"
+        )
+    if rules.interactions:
+        notes.append("The institution's interaction tables were applied.")
+    tests = [test for test in tests if test != AGE]
+    results = [chart.results[test][0] for test in tests if test in chart.results]
+    if results:
+        notes.append(
+            f"These results were checked: {_format_names(result.description for result in results)}."
+        )
+    if missing_tests := [
+        f"{test} ({TESTS[test].recent_days} days)" for test in tests if test not in chart.results
+    ]:
+        notes.append(f"No recent result was found for: {_format_names(missing_tests)}.")
+    if not tests:
+        notes.append("No rule about results applies to this order, so no result was checked.")
+    records = tuple(dict.fromkeys(result.record for result in results))
+    return replace(card, paragraphs=(*notes, *card.paragraphs), records=records)
 
 
 def _check_overdue(chart: Chart, gap_notes: list[str], limit_notes: list[str]) -> list[Card]:
@@ -221,12 +292,15 @@ def _limits(chart: Chart, checked_medications: Sequence[Medication]) -> list[str
         limit_notes.append(
             "Not checked: the source text of a current medication that is only partly converted. Read it in the chart."
         )
-    if not rules.interactions:
+    if not rules.built_in_rules:
+        limit_notes.append("Not checked: results and diagnoses, because the built-in rules are turned off.")
+    if not (rules.interactions or rules.built_in_rules):
         limit_notes.append("Not checked: interactions, because no interaction table is loaded.")
     elif unlisted_names := [
         medication.drug.name
         for medication in checked_medications
         if not any(rules.interaction_rows(medication.drug))
+        and not (rules.built_in_rules and built_in.has_interactions(medication.drug))
     ]:
         limit_notes.append(
             f"Not checked: interactions of {_format_names(unlisted_names)}, which no interaction table lists."
@@ -241,7 +315,6 @@ def _finalise_cards(
     gap_notes: list[str],
     limit_notes: list[str],
     source_records: Sequence[ChartRecord],
-    checked_notes: Sequence[str] = (),
 ) -> list[Card]:
     """Sort the cards by urgency, and add a warning card for the data that could not be evaluated (gaps). The checks
     that were not run (limits) are listed on that card, or on the first card if there are no gaps.
@@ -265,8 +338,8 @@ def _finalise_cards(
             if limit_notes
             else "No alerts in the checked records"
         )
-        paragraphs = (*checked_notes, "This does not mean that there is no risk.")
-        cards = [Card("no-alerts", "info", summary, paragraphs, _COVERAGE)]
+        paragraphs = ("This does not mean that there is no risk.",)
+        cards = [Card("no-alerts", "info", summary, paragraphs, _COVERAGE, coverage="checked")]
     return [replace(cards[0], limits=stated_limits), *cards[1:]]
 
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from consilium.formats.clinical.order_links import identifiers_of
-from consilium.formats.decision_support.cards import NAME_CHARS_MAX, Card, ChartRecord, Indicator, one_line
+from consilium.formats.decision_support.cards import NAME_CHARS_MAX, Card, ChartRecord, Rule, one_line
 from consilium.formats.decision_support.chart import Allergy, Chart, Medication
+from consilium.formats.decision_support.rule_cells import indicator_of
 from consilium.formats.decision_support.substances import IdentifiedDrug, display
 from consilium.formats.decision_support.vocabulary import DrugClass, Substance, words
 from consilium.formats.fhir import values
@@ -18,8 +18,6 @@ from consilium.formats.terminology import ATC, Concept, Truth, match
 SOURCES_MAX: Final = 5
 """A card names at most this many records."""
 _ATC_SUBSTANCE_CHARS: Final = 7
-_CRITICAL: Final = re.compile(r"contraindicated|critical|high|major|serious|severe", re.IGNORECASE)
-_MINOR: Final = re.compile(r"info|low|mild|minor", re.IGNORECASE)
 
 
 class Comparison(NamedTuple):
@@ -78,7 +76,9 @@ def allergy_cards(chart: Chart, medication: Medication) -> Iterator[Card]:
     matches.sort(key=lambda pair: (pair[1].is_cross_reaction, not pair[0].is_certain))
     (allergy, comparison), drug_name = matches[0], medication.drug.name
     title = "Possible cross-reaction" if comparison.is_cross_reaction else "Allergy"
-    if not allergy.is_certain:
+    if allergy.record.is_patient_supplied:
+        title += " reported by the patient"
+    elif not allergy.is_certain:
         title = f"Unconfirmed {title.lower()}"
     paragraphs = (
         f"{drug_name} {comparison.reason}. {describe(allergy)}"
@@ -110,6 +110,8 @@ def describe(allergy: Allergy) -> str:
         "reaction": ", ".join(filter(None, dict.fromkeys(signs))),
     }
     details = "".join(f"; {name}: {one_line(text, NAME_CHARS_MAX)}" for name, text in facts.items() if text)
+    if allergy.record.is_patient_supplied:
+        return f"The patient reported: {allergy.allergen.name}{details}."
     unconfirmed_note = "" if allergy.is_certain else " This record is not confirmed."
     return f"The chart records: {allergy.allergen.name}{details}.{unconfirmed_note}"
 
@@ -125,16 +127,16 @@ def duplicate_cards(
     ]
     if not duplicates:
         return
-    duplicates.sort(key=lambda pair: not pair[0].is_certain)
+    duplicates.sort(key=lambda pair: not _adds_to(order, pair[0]))
     first_duplicate, drug_name = duplicates[0][0], order.drug.name
     paragraphs = (
         f"{_describe_use(medication)} {drug_name} {reason}."
         for medication, reason in duplicates[:SOURCES_MAX]
     )
-    title = "Duplicate therapy" if first_duplicate.is_certain else "Possible duplicate therapy"
+    title = "Duplicate therapy" if _adds_to(order, first_duplicate) else "Possible duplicate therapy"
     yield Card(
         "duplicate",
-        "warning" if first_duplicate.is_certain else "info",
+        "warning" if _adds_to(order, first_duplicate) else "info",
         f"{title}: {one_line(drug_name, 50)} and {first_duplicate.drug.name}",
         tuple(dict.fromkeys(paragraphs)),
         chart.rules.built_in("duplicate therapy check"),
@@ -155,22 +157,36 @@ def interaction_cards(
         for row_index in (rows_as_first & partner_as_second) | (rows_as_second & partner_as_first):
             partners_by_row.setdefault(row_index, []).append(partner)
     for row_index, partners in sorted(partners_by_row.items()):
-        partners.sort(key=lambda partner: not partner.is_certain)
-        (rule, cells), first_partner = rules.interactions[row_index], partners[0]
-        yield Card(
-            "interaction",
-            _indicator(cells["severity"], is_certain=first_partner.is_certain),
-            f"{'Interaction' if first_partner.is_certain else 'Possible interaction'} "
-            f"({one_line(cells['severity'], 20)}): {one_line(drug.name, 45)} and {first_partner.drug.name}",
-            (cells["sentence"], *dict.fromkeys(map(_describe_use, partners[:SOURCES_MAX]))),
-            rule,
-            distinct(
-                record
-                for involved_medication in (medication, *partners)
-                for record in involved_medication.records
-            ),
-            medication.order,
-        )
+        rule, cells = rules.interactions[row_index]
+        yield interaction_card(medication, partners, rule, cells["severity"], cells["sentence"])
+
+
+def interaction_card(
+    medication: Medication,
+    partners: Sequence[Medication],
+    rule: Rule,
+    severity: str,
+    sentence: str,
+    *notes: str,
+) -> Card:
+    """Return the card for one rule. It is at most a warning if the patient may not be taking any of the partners."""
+    partners = sorted(partners, key=lambda partner: not partner.is_certain)
+    first_partner, indicator = partners[0], indicator_of(severity)
+    described_medications = [*([medication] if medication.is_reported else ()), *partners[:SOURCES_MAX]]
+    return Card(
+        "interaction",
+        "warning" if indicator == "critical" and not first_partner.is_certain else indicator,
+        f"{'Interaction' if first_partner.is_certain else 'Possible interaction'} "
+        f"({one_line(severity, 20)}): {one_line(medication.drug.name, 45)} and {first_partner.drug.name}",
+        (sentence, *dict.fromkeys(map(_describe_use, described_medications)), *notes),
+        rule,
+        distinct(
+            record
+            for involved_medication in (medication, *partners)
+            for record in involved_medication.records
+        ),
+        medication.order,
+    )
 
 
 def is_replaced_by(medication: Medication, order: Resource) -> bool:
@@ -189,6 +205,11 @@ def is_replaced_by(medication: Medication, order: Resource) -> bool:
 def distinct(records: Iterable[ChartRecord]) -> tuple[ChartRecord, ...]:
     """Return the first SOURCES_MAX distinct records."""
     return tuple(dict.fromkeys(records))[:SOURCES_MAX]
+
+
+def _adds_to(order: Medication, medication: Medication) -> bool:
+    """Return whether the effects of two related medications certainly add up, which those of a gel and a tablet do not."""
+    return medication.is_certain and (order.acts_on_surface == medication.acts_on_surface)
 
 
 def _duplication_reason(drug: IdentifiedDrug, other_drug: IdentifiedDrug) -> str:
@@ -216,15 +237,11 @@ def _describe_use(medication: Medication) -> str:
     drug_name = medication.drug.name
     if medication.record is None:
         return f"{drug_name} is also being ordered."
+    if medication.is_reported:
+        return f"The patient reported taking {drug_name}."
     if medication.is_certain:
         return f"The patient takes {drug_name}."
     return f"The patient may be taking {drug_name}: the record is unconfirmed, paused or not recent."
-
-
-def _indicator(severity: str, *, is_certain: bool) -> Indicator:
-    if _CRITICAL.match(severity) and is_certain:
-        return "critical"
-    return "info" if _MINOR.match(severity) else "warning"
 
 
 def _substance_names(substances: Iterable[Substance]) -> str:

@@ -8,12 +8,15 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
 from consilium.formats import csv_reader, strict
+from consilium.formats.decision_support import rule_cells
 from consilium.formats.decision_support.cards import INDICATORS
+from consilium.formats.decision_support.rule_cells import terms
 from consilium.formats.terminology.table_files import BAD_TABLE, NAME_CHARS_MAX, ROWS_MAX
-from consilium.formats.terminology.tables import RuleTable
+from consilium.formats.terminology.tables import DrugTable, RuleTable, Tables
 
 INTERACTIONS: Final = "interaction table"
 DRUG_GENES: Final = "drug-gene table"
@@ -22,6 +25,7 @@ SEXES: Final = {"": "", "any": "", "all": "", "f": "female", "female": "female",
 
 _DURATION: Final = re.compile(r"([0-9]{1,3}) *(y|years?|m|months?|w|weeks?|d|days?)?", re.IGNORECASE)
 _YEARS_MAX: Final = 150
+_NAMED_CELLS_MAX: Final = 20
 
 Row = Mapping[str, str]
 
@@ -43,11 +47,6 @@ def duration(text: str) -> Duration | None:
     if unit == "y" and count > _YEARS_MAX:
         raise ValueError(f"{text!r} is more than {_YEARS_MAX} years")
     return Duration(count * {"y": 12, "m": 1}.get(unit, 0), count * {"w": 7, "d": 1}.get(unit, 0))
-
-
-def terms(cell: str) -> list[str]:
-    """Split a cell into its codes and names."""
-    return [term for term in map(str.strip, cell.split(";")) if term]
 
 
 def _check_interaction(row: Row) -> None:
@@ -106,8 +105,11 @@ _LAYOUTS: Final = {
 _HEADERS: Final = ("first", "gene1", "from_age")
 
 
-def read_rules(raw: bytes, file: str, name: str = "") -> RuleTable | None:
-    """Return the rules in a file, or None if it is another kind of file. Raises Refused `terminology.bad_table`."""
+def read_rules(raw: bytes, file: str, name: str = "", tables: Tables | None = None) -> RuleTable | None:
+    """Return the rules in a file, or None if it is another kind of file.
+
+    A rule may name the products and ingredients of the drug tables in `tables`. Raises Refused `terminology.bad_table`.
+    """
     table_kind = _kind_of(raw)
     if table_kind is None:
         return None
@@ -119,11 +121,48 @@ def read_rules(raw: bytes, file: str, name: str = "") -> RuleTable | None:
             raw, _HEADERS, allow_short_rows=table_kind == SCHEDULE, rows_max=ROWS_MAX
         )
         rows = _read_rows(table, _LAYOUTS[table_kind])
+        check_cells(
+            {line_number: row for (line_number, _), row in zip(table.rows, rows, strict=True)}, tables
+        )
         if table_kind == DRUG_GENES:
             _require_consistent(rows)
     except ValueError as error:
         raise BAD_TABLE(f"{file}: {error}") from None
     return RuleTable(name, table_kind, hashlib.sha256(raw).hexdigest(), tuple(rows))
+
+
+def check_cells(rows_by_line: Mapping[int, Row], tables: Tables | None) -> None:
+    """Check that every drug, code, severity, gene and phenotype is understood. Raises ValueError, which names the others."""
+    loaded_names = {
+        name.casefold()
+        for table in (tables or Tables()).tables
+        if isinstance(table, DrugTable)
+        for drug in table.drugs
+        for name in (drug.name, *drug.ingredients)
+    }
+    checks_by_column: dict[str, Callable[[str], None]] = {
+        **dict.fromkeys(
+            ("first", "second", "drug"), partial(rule_cells.check_drugs, loaded_names=loaded_names)
+        ),
+        **dict.fromkeys(("codes", "only_if", "unless"), rule_cells.check_codes),
+        **dict.fromkeys(("gene1", "gene2"), rule_cells.check_gene),
+        **dict.fromkeys(("phenotype1", "phenotype2"), rule_cells.check_phenotype),
+        "severity": rule_cells.check_severity,
+    }
+    problems_by_cell: dict[str, str] = {}
+    for line_number, row in rows_by_line.items():
+        for column, cell in row.items():
+            try:
+                if cell and column in checks_by_column:
+                    checks_by_column[column](cell)
+            except ValueError as error:
+                problems_by_cell.setdefault(cell, f"line {line_number}: {column} {error}")
+    if problems := list(problems_by_cell.values()):
+        further_count = len(problems) - _NAMED_CELLS_MAX
+        raise ValueError(
+            "; ".join(problems[:_NAMED_CELLS_MAX])
+            + (f"; and {further_count} more" if further_count > 0 else "")
+        )
 
 
 def _kind_of(raw: bytes) -> str | None:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from consilium.formats.decision_support import rule_files
+from consilium.formats.decision_support import built_in, rule_cells, rule_files
 from consilium.formats.decision_support.cards import Rule
 from consilium.formats.decision_support.substances import (
     IdentifiedDrug,
@@ -50,8 +50,9 @@ class TermIndex:
         self._rows_by_key: dict[object, set[int]] = {}
         rows_by_term: dict[str, set[int]] = {}
         for row_index, row in enumerate(rows):
-            for term in rule_files.terms(row.cells[column]):
-                rows_by_term.setdefault(term, set()).add(row_index)
+            for term in rule_cells.terms(row.cells[column]):
+                for alternative in (term, *rule_cells.alternatives(term)):
+                    rows_by_term.setdefault(alternative, set()).add(row_index)
         rows_by_value_set = {
             name: row_indexes for term, row_indexes in rows_by_term.items() if (name := value_set_name(term))
         }
@@ -79,7 +80,7 @@ class TermIndex:
 
     def rows_of_drug(self, drug: IdentifiedDrug) -> set[int]:
         """Return the numbers of the rows that match a medication."""
-        return self.rows_of(drug.concept, (*drug.substances, *drug.classes))
+        return self.rows_of(drug.concept, (*drug.substances, *drug.classes, drug.substances))
 
     def rows_of_forms(self, drug: IdentifiedDrug) -> set[int]:
         """Return the numbers of the rows that match a medication, or a substance of which it is a form. For example,
@@ -98,6 +99,7 @@ class Rules:
     def __init__(self, tables: Tables | None = None) -> None:
         self.tables = tables = tables or Tables()
         self.built_in_digest = vocabulary().digest
+        self.built_in_rules = () if built_in.TURNED_OFF in tables.tables else built_in.rules()
         self.interactions = self._load_rows(rule_files.INTERACTIONS)
         self.drug_genes = self._load_rows(rule_files.DRUG_GENES)
         self.schedule = self._load_rows(rule_files.SCHEDULE)
@@ -138,14 +140,20 @@ class Rules:
 
 
 def _keys_of_term(term: str) -> Iterable[object]:
+    if term.startswith(rule_cells.LITERAL):
+        term = term.removeprefix(rule_cells.LITERAL).strip()
     if "|" in term or _BARE_CODE.fullmatch(term):
         code = Code.parse(term.removesuffix("*"))
         return [_CodeKey(form.system, _normalise_code(form), term.endswith("*")) for form in code.forms()]
-    # A brand of several substances matches by its name only, and not through each of them.
+    # A brand of several substances matches a product with all of them, and not each of them.
     entries = vocabulary().entries.get(words(term), set())
     code = Code("", term.removesuffix("*"))  # A local code, such as `AMX500`, may look like a name.
     code_key = _CodeKey("", _normalise_code(code), term.endswith("*"))
-    return [code_key, words(term), *(entries if len(entries) == 1 else ())]
+    return [
+        code_key,
+        words(term),
+        *(entries if len(entries) == 1 else [frozenset(entries)] if entries else ()),
+    ]
 
 
 @lru_cache(_CACHED_CONCEPTS)

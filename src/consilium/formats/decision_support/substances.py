@@ -56,6 +56,12 @@ _VITAMINS: Final = {
     "k1": "phytonadione",
 }
 """The vitamins' substances. `words` drops digits, so it cannot tell these names apart."""
+SALTS: Final = (
+    "(?:di)?hydro(?:chlorid|bromid|gensulfat)e?|natrium|kalium|"
+    "(?:chlorid|(?:succin|tartr|fumar|male|besil|mesil|citr|carbon|sulf|acet|phosph|etexil|(?:mono|di|tri)nitr)at)e?"
+)
+_JOINED_SUFFIX: Final = re.compile(rf"(?<=[a-z]{{3}})({SALTS}|hexal)\b", re.IGNORECASE)
+"""Matches a salt or a maker that German joins to the substance, as in `Metoprololsuccinat`."""
 _FLUOROURACIL: Final = re.compile(r"\b5[ -]?FU\b", re.IGNORECASE)
 
 
@@ -117,8 +123,17 @@ def name_parts(name: str) -> list[str]:
         lambda vitamin: _VITAMINS.get(re.sub("[ -]", "", vitamin[1].lower()), vitamin[0]),
         name[:TEXT_CHARS_MAX],
     )
+    name = WORD.sub(_separate_suffix, name)
     separated_name = _NEXT_INGREDIENT.sub(r"\1/", _FLUOROURACIL.sub("fluorouracil", name))
     return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated_name))
+
+
+def _separate_suffix(word: re.Match[str]) -> str:
+    separated_word = _JOINED_SUFFIX.sub(r" \1", word[0])
+    is_known = separated_word != word[0] and any(
+        phrase in vocabulary().entries for phrase in phrases(words(separated_word))
+    )
+    return separated_word if is_known else word[0]
 
 
 def phrases(name_words: tuple[str, ...]) -> Iterator[tuple[str, ...]]:

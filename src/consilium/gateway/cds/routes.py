@@ -307,8 +307,12 @@ class DecisionSupport:
 async def _run_check(
     readable_chart: ReadableChart, check: Callable[[Chart, Sequence[str]], list[Card]]
 ) -> list[Card]:
+    gaps = [
+        checks.NO_SENSITIVE_RECORDS if gap == readable_chart.sensitive_gap else gap
+        for gap in readable_chart.gaps
+    ]
     try:
-        cards = await asyncio.to_thread(check, readable_chart.chart, readable_chart.gaps)
+        cards = await asyncio.to_thread(check, readable_chart.chart, gaps)
     except Exception as error:  # noqa: BLE001 - Many clients show nothing for an error, which would look like no alert.
         _log.error("gateway.decision_support_failed", error=type(error).__name__)
         return checks.not_checked("The rules failed on this chart or order. Tell the gateway's operator.")

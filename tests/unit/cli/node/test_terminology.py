@@ -6,6 +6,7 @@ from consilium.appkit import plugins, terminology_of
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
 from consilium.database.terminology import SCHEMA, TABLES
+from consilium.formats.decision_support import Rules
 from consilium.formats.terminology import Code
 from tests.unit.cli.node.database_fixtures import new_node, opened, run
 
@@ -42,3 +43,22 @@ async def test_a_node_without_a_database_has_no_tables_and_needs_no_wallet(tmp_p
 def test_backups_include_the_terminology_tables():
     assert SCHEMA in plugins.schemas()
     assert TABLES.info["backed_up"]
+
+
+async def test_only_the_setting_turns_the_built_in_rules_off(tmp_path):
+    folder, interactions = new_node(tmp_path / "node"), tmp_path / "interactions.csv"
+    interactions.write_text("first,second,severity,sentence\nwarfarin,aspirin,X,Bleeding.\n")
+    run("terminology", "built-in", "maybe", "--node", folder, status=2)
+    for command, is_on in (
+        (("load", interactions), True),
+        (("built-in", "off"), False),
+        (("built-in", "on"), True),
+    ):
+        run("terminology", *command, "--node", folder)
+        with opened(folder) as database:
+            rules = Rules(await terminology_of(database))
+        assert (bool(rules.built_in_rules), len(rules.interactions), rules.tables.has_drugs) == (
+            is_on,
+            1,
+            False,
+        )

@@ -114,3 +114,14 @@ def check(resources, orders, *tables):
 
 def kinds(cards):
     return [f"{one.indicator} {one.kind}" for one in cards]
+
+
+def result(value, unit="mmol/L", code="loinc|2823-3", day="2026-06-14", **elements):
+    """Return a laboratory result, by default a potassium."""
+    observation = {
+        "resourceType": "Observation",
+        "status": "final",
+        "code": concept(code),
+        "effectiveDateTime": day,
+    }
+    return {**observation, "valueQuantity": {"value": value, "unit": unit}, **elements}

@@ -92,7 +92,7 @@ def test_an_allergy_check_gives_an_alert_no_alert_or_not_checked(allergen, medic
 @pytest.mark.parametrize(
     ("substance", "product"),
     [
-        ("Valsartan", "Diovan HCT 160/12.5 mg"),
+        ("Valsartan", "Tareg HCT 160/12.5 mg"),
         ("Codeine", "Tylenol #3"),
         ("Codeine", "Tylenol No. 3"),
         ("Codeine", "Tylenol 3"),
@@ -100,7 +100,7 @@ def test_an_allergy_check_gives_an_alert_no_alert_or_not_checked(allergen, medic
         ("Paracetamol", "Advil Dual Action"),
         ("Doxycycline", "Vibramycin 100 mg"),
         ("Aspirin", "atc|B01AC30|DuoPlavin"),
-        ("Metformin", "atc|A10BD07|Janumet"),
+        ("Metformin", "atc|A10BD08|Eucreas"),
         ("Ciprofloxacin", "atc|S01AE03|Ciloxan"),
     ],
 )
@@ -278,7 +278,6 @@ def test_there_is_always_a_card_that_says_what_was_not_checked():
     assert card.limits[-1] == NOTICE
     assert "interactions of Metformin, which no interaction table lists" in card.text()
     assert "Not checked: ServiceRequest" in card.text()
-    assert "no interaction table is loaded" in check([], ["Metformin"])[0].text()
     assert kinds(cds.check_orders(chart([]), [order("Metformin")], ["A part is missing."])) == NOT_CHECKED
 
 

@@ -48,7 +48,7 @@ PAIRS = [
     (allergy("Insulin lispro"), "Insulin glargine", ALLERGY),
     (taken("Insulin detemir"), "Insulin glargine", DUPLICATE),
     (taken("Lantus"), "Insulin glargine", DUPLICATE),
-    (taken("Apixaban 5 mg"), "Enoxaparin 80 mg", DUPLICATE),
+    (taken("Apixaban 5 mg"), "Enoxaparin 80 mg", "critical interaction"),
     (taken("Lisinopril 10 mg"), "Losartan 50 mg", DUPLICATE),
     (taken("Sertraline 50 mg"), "Venlafaxine 75 mg", DUPLICATE),
     (taken("Verapamil 120 mg"), "Diltiazem 120 mg", DUPLICATE),

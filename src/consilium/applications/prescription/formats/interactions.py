@@ -1,4 +1,4 @@
-"""Check for drug interactions against a table that the institution supplies. No table is built in.
+"""Check for drug interactions against a table that the institution supplies.
 
 The table is CSV with a header row, and its columns can be in any order:
 
@@ -86,12 +86,19 @@ def read(path: Path, tables: terminology.Tables | None = None) -> Interactions:
     column_indexes = [index for title in TITLES if (index := table.column(title)) is not None]
     if len(column_indexes) < len(TITLES):
         raise Refused("cli.bad_value", f"{path}: the header row must contain {','.join(TITLES)}")
-    rows = []
+    rows_by_line = {}
     for line_number, cells in table.rows:
         first_code, second_code, severity, sentence = row = [cells[index] for index in column_indexes]
         if not all(row):
             raise Refused(
                 "cli.bad_value", f"{path}, line {line_number}: all {len(TITLES)} cells must be filled in"
             )
-        rows.append((first_code, second_code, severity, sentence))
-    return Interactions(rows, tables)
+        rows_by_line[line_number] = (first_code, second_code, severity, sentence)
+    try:
+        decision_support.check_cells(
+            {line_number: dict(zip(TITLES, row, strict=True)) for line_number, row in rows_by_line.items()},
+            tables,
+        )
+    except ValueError as error:
+        raise Refused("cli.bad_value", f"{path}, {error}") from None
+    return Interactions(list(rows_by_line.values()), tables)

@@ -62,6 +62,7 @@ def test_a_spreadsheet_export_is_read_with_any_separator(separator: str, tmp_pat
     ("text", "says"),
     [
         ("", "it is empty"),
+        ("first,second,severity,sentence\nwarfrin,aspirin,3,d\n", "line 2: first .*'warfrin'.*severity '3'"),
         ("one,two\n", "header row"),
         ("first,second,severity,sentence\na,b,c\n", "line 2"),
         ("first,second,severity,sentence\na,b,c,d\na,b,,d\n", "line 3"),
