@@ -41,7 +41,8 @@ class SharedItem(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         codes: Pairs of a code system and a code.
         details: A medicine's dosage and the list's warnings about it.
-        is_certain: False if the record is unconfirmed, paused or the patient's own report.
+        is_certain: False if the record is unconfirmed or paused.
+        is_reported: Whether only the patient has reported it.
         is_prescribed: Whether this is the ordered medicine itself, which is no duplicate.
         is_not_drug: Whether the record calls the allergen a food or an environmental one.
     """
@@ -50,6 +51,7 @@ class SharedItem(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     codes: Annotated[tuple[tuple[ShortText, ShortText], ...], msgspec.Meta(max_length=CODES_MAX)] = ()
     details: Annotated[str, msgspec.Meta(max_length=DETAILS_CHARS_MAX)] = ""
     is_certain: bool = True
+    is_reported: bool = False
     is_prescribed: bool = False
     is_not_drug: bool = False
 

@@ -30,8 +30,8 @@ function listsOf(source: ChartSource, prescribed: PortalRecord | null, otherPres
   const shared = ({ title, medication, entry: { record } }: PortalItem): SharedItem => ({
     name: title,
     codes: codings([conceptOf(record), ...objects(record.resource.reaction).map(({ substance }) => substance)]).map(({ system, code }) => [text(system), text(code)]),
-    ...((!record.confirmed || record.isPatientSupplied || medication?.isPaused || codes(record.resource.verificationStatus).includes("unconfirmed"))
-      && { is_certain: false }),
+    ...((!record.confirmed || medication?.isPaused || codes(record.resource.verificationStatus).includes("unconfirmed")) && { is_certain: false }),
+    ...(record.isPatientSupplied && { is_reported: true }),
   });
   const allergens = [...allergies.current, ...allergies.unconfirmed.filter(({ entry }) => !entry.negated)].map((item) => {
     const categories = codes(item.entry.record.resource.category);

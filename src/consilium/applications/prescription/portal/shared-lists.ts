@@ -14,6 +14,7 @@ export interface SharedItem {
   codes?: [system: string, code: string][];
   details?: string;
   is_certain?: boolean;
+  is_reported?: boolean;
   is_prescribed?: boolean;
   is_not_drug?: boolean;
 }

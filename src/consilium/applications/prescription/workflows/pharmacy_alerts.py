@@ -44,7 +44,12 @@ def check(
     ]
     records = [
         decision_support.ChartRecord(
-            resource | {"id": f"shared-{position}"}, _SOURCE, "", order.sent_ms, item.is_certain
+            resource | {"id": f"shared-{position}"},
+            _SOURCE,
+            "",
+            order.sent_ms,
+            item.is_certain and not item.is_reported,
+            is_patient_supplied=item.is_reported,
         )
         for position, (item, resource) in enumerate(items)
     ]

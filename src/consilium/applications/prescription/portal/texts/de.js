@@ -102,6 +102,7 @@ export default {
   "fill.medicines": "Aktuelle Medikamente",
   "fill.medicines.none": "Die geteilten Einträge nennen keine weiteren Medikamente.",
   "fill.notShared": "Diese Liste wurde nicht geteilt. Fragen Sie die Person.",
+  "fill.blocked": "Geben Sie dieses Medikament nicht ab. Das Rezept ist derzeit nicht gültig.",
   "fill.stop.stopped": "Dieses Medikament wurde am {day} ärztlich abgesetzt. Fragen Sie vor der Abgabe in der Praxis nach.",
   "fill.stop.changed": "Dieses Medikament wurde am {day}, also nach diesem Rezept, ärztlich geändert. Fragen Sie vor der Abgabe in der Praxis nach.",
   "fill.stop.paused": "Dieses Medikament wurde am {day} ärztlich pausiert. Fragen Sie vor der Abgabe in der Praxis nach.",

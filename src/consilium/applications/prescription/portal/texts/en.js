@@ -102,6 +102,7 @@ export default {
   "fill.medicines": "Current medicines",
   "fill.medicines.none": "The shared records list no other medicines.",
   "fill.notShared": "This list was not shared. Ask the patient.",
+  "fill.blocked": "Do not hand out this medicine. Its prescription is not valid now.",
   "fill.stop.stopped": "A prescriber stopped this medicine on {day}. Ask the prescriber before you dispense.",
   "fill.stop.changed": "A prescriber changed this medicine on {day}, after this prescription. Ask the prescriber before you dispense.",
   "fill.stop.paused": "A prescriber paused this medicine on {day}. Ask the prescriber before you dispense.",
