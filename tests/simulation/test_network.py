@@ -87,6 +87,18 @@ def test_an_injected_fault_in_the_inbox_is_detected(fault, invariant, step):
     assert json.loads(output) == [invariant, step]
 
 
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("view", ["list", "plan", "adherence"])
+def test_a_view_that_ignores_a_prescribers_decision_is_detected(view):
+    command = [sys.executable, "-m", "tests.simulation.medication_faults", view]
+    invariant, detail = json.loads(
+        subprocess.run(command, cwd=PROJECT, stdout=subprocess.PIPE, check=True).stdout
+    )
+    assert invariant == "all views of the medication list agree"
+    assert view in detail
+
+
 def test_the_fixed_seeds_reach_every_bundled_application():
     bundled = {path.parent.name for path in PROJECT.glob("src/consilium/applications/*/manifest.py")}
     assert {name for _, applications, _ in FIXED_SEEDS.values() for name in applications.split()} == bundled

@@ -24,7 +24,7 @@ function earlierRecord<R extends ChartRecord>({ record, type, date, sortMs }: En
   const isRecordedLater = record.recordedMs >= sinceMs;
   const isOfAdmissionDay = date?.precision === "day" && date.iso >= new Date(sinceMs).toISOString().slice(0, 10);
   if (sortMs >= sinceMs || (isOfAdmissionDay && isRecordedLater)) return [];
-  const hasEndedSince = isRecordedLater && ["stopped", "on-hold"].includes(text(resource.status)) && !decisionOf(resource);
+  const hasEndedSince = isRecordedLater && ["stopped", "cancelled", "on-hold"].includes(text(resource.status)) && !decisionOf(resource);
   return [hasEndedSince ? { ...record, resource: { ...resource, status: "active" } } : record];
 }
 
