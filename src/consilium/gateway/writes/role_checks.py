@@ -12,7 +12,7 @@ from consilium.gateway.writes.steps import Step
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import has_author_choice
 from consilium.ingest.classification.table import Table
-from consilium.ingest.validation.reserved_records import RESERVED_REASON, is_reserved
+from consilium.ingest.validation.reserved_records import is_reserved
 from consilium.ledger.errors import Refused
 
 
@@ -49,7 +49,9 @@ def require_no_decision(steps: Sequence[Step]) -> None:
     """Raise Refused `policy.denied` if a write replaces or deletes a prescriber's medication decision or review."""
     for step in steps:
         if (step.deletes or step.record) and step.before and is_reserved(step.before.entry.resource):
-            raise Refused("policy.denied", RESERVED_REASON)
+            raise Refused(
+                "policy.denied", "only a prescriber can replace a medication decision, by making another"
+            )
 
 
 def _categories_of(resource: Mapping[str, Any], table: Table) -> frozenset[int]:

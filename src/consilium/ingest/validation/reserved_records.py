@@ -11,8 +11,8 @@ from consilium.formats.fhir.values import parts
 PRESCRIBERS_SOURCE: Final = "application prescription"
 """The source under which the prescription application's entries reach the ingestion queue."""
 RESERVED_REASON: Final = (
-    "only a prescriber can write or change a medication decision or review: "
-    "use the chart's buttons, or /apps/prescription/decisions"
+    "is the mark of a medication decision or review, which only a prescriber can write, "
+    "in the portal or through /apps/prescription/decisions"
 )
 
 

@@ -48,9 +48,11 @@ async def open_slips(context: JobContext, patient: bytes) -> dict[str, Kept]:
     }
 
 
-def is_for(saved_slip: Kept, names: Collection[str]) -> bool:
-    """Return whether a prescription is for the substance and form that one of the names states."""
+def is_for(saved_slip: Kept, names: Collection[str], codes: Collection[str] = ()) -> bool:
+    """Return whether a prescription has one of the codes, or the substance and form of one of the names."""
     summary = saved_slip.seen
+    if summary and not set(codes).isdisjoint(summary.products):
+        return True
     own_names = [summary.product or summary.medicine] if summary else []
     own_keys = set(map(decision_records.substance_key, own_names)) - {""}
     return not own_keys.isdisjoint(map(decision_records.substance_key, names))

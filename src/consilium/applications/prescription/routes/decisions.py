@@ -307,6 +307,7 @@ async def _restrictions(context: Context, case: _Case, person: PersonChart) -> l
     if (action := _ACTIONS.get(case.decision.kind)) is None:
         return []
     names = {record.name for record in case.line.records}
+    codes = {key for record in case.line.records for key in record.keys}
     line_ids, kept_ids = set[str](), set[str]()
     for record in case.line.records:
         for element in (record.resource, *values.parts(record.resource.get("authorizingPrescription"))):
@@ -317,7 +318,7 @@ async def _restrictions(context: Context, case: _Case, person: PersonChart) -> l
         Restriction(account, order_id, "resume" if order_id in kept_ids else action, case.time_ms)
         for account in sorted(person.accounts)
         for order_id, saved_slip in (await decision_effects.open_slips(context, account)).items()
-        if order_id in line_ids or decision_effects.is_for(saved_slip, names)
+        if order_id in line_ids or decision_effects.is_for(saved_slip, names, codes)
     ]
 
 

@@ -10,7 +10,6 @@ import pytest
 from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.restrictions import Restriction
 from consilium.applications.prescription.database.schema import SCHEMA
-from tests.support.databases import database as database, database_url as database_url
 
 PATIENT = bytes(16)
 
