@@ -46,8 +46,9 @@ export function identityBar(identity: Identity, actions: unknown = nothing, warn
 
 function chip(context: ChartContext, item: PortalItem, style: string, text = item.title): TemplateResult {
   const { confirmed } = item.entry;
+  const mark = confirmed ? item.warnings.find(({ code }) => code === "patient-supplied")?.text : t("records.unconfirmed");
   return html`<bdi class="badge ${confirmed ? style : "doubtful"}" title="${item.date.day} · ${context.sourceName(item.source)}"
-    >${text}${confirmed ? nothing : ` (${t("records.unconfirmed")})`}</bdi> `;
+    >${text}${mark && !text.includes(mark) ? ` (${mark})` : nothing}</bdi> `;
 }
 
 const group = (label: string, content: unknown): TemplateResult => html`<div><dt>${label}</dt><dd>${content}</dd></div>`;
