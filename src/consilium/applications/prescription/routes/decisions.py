@@ -40,7 +40,7 @@ from consilium.applications.prescription.workflows.dispensing_point import porta
 from consilium.client import notify
 from consilium.contracts.api import classes
 from consilium.database import DatabaseTransaction
-from consilium.formats import decision_records, dosage_text, values
+from consilium.formats import decision_records, dosage_text, encode_document, values
 
 REQUEST_SYSTEM: Final = "urn:consilium:prescription:decision"
 NEUTRAL_REASON: Final = "Clinical decision"
@@ -258,12 +258,12 @@ def _dosage_of(record: Record) -> list[Any]:
 def _require_valid(resource: dict[str, Any], case: _Case, audience: Audience) -> None:
     problem, dosage = "; ".join(fhir_problems(resource)), case.decision.dosage
     if not problem and dosage:
-        categories = sensitive_terms.categories_of_resource(
-            {"resourceType": "MedicationStatement", "dosage": dosage}
+        categories = sensitivity.categories_of(
+            encode_document({"resourceType": "MedicationStatement", "dosage": dosage})
         )
         if not dosage_text(dosage).strip() or b"\\u0000" in msgspec.json.encode(dosage):
             problem = "the dosage is not readable"
-        elif categories - audience.categories - {classes.GENERAL}:
+        elif categories - audience.categories:
             problem = "the dosage names a sensitive topic, which belongs in the reason"
     if problem:
         raise RouteError(BAD_DECISION(problem), 422, field="dosage")

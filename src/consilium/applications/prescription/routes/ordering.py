@@ -96,7 +96,9 @@ async def prepare_refill(context: Context, request: Request) -> Response:
         raise NO_EARLIER_ORDER("the chart has no such order that you may read")
     now = datetime.fromtimestamp(await context.session.tip_ms() / 1_000, UTC)
     new_order = await asyncio.to_thread(renewals.copy_order, order, chart, patient, now)
-    is_withdrawn = await _apply_decisions(context, patient, f"MedicationRequest/{order['id']}", new_order)
+    is_withdrawn = await _apply_decisions(
+        context, patient, f"MedicationRequest/{order['id']}", new_order, now
+    )
     parameters: list[dict[str, Any]] = [
         {"name": "request", "resource": new_order},
         {"name": "chart", "valueBoolean": True},
@@ -131,7 +133,7 @@ async def prepare_refill(context: Context, request: Request) -> Response:
 
 
 async def _apply_decisions(
-    context: Context, patient: bytes, reference: str, copy: dict[str, Any]
+    context: Context, patient: bytes, reference: str, copy: dict[str, Any], now: datetime
 ) -> bool | None:
     """Give an order's copy the dosage of a later change, and date it after the decisions about its medicine.
 
@@ -143,7 +145,7 @@ async def _apply_decisions(
     order, decisions = match[1], person.chart.medication_list.decisions
     if later_decisions := decisions.after(order):
         decided = datetime.fromtimestamp((decision_records.asserted_ms(later_decisions[0]) + 1) / 1_000, UTC)
-        authored = max(decided, datetime.fromisoformat(copy["authoredOn"]))
+        authored = max(decided, now)
         copy["authoredOn"] = authored.isoformat(timespec="milliseconds")
     if change := next((record for record in later_decisions if decisions.kind(record) == "change"), None):
         # A dosage for another strength says nothing about this product.
