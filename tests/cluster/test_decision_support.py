@@ -152,7 +152,7 @@ async def test_withheld_records_change_nothing_in_the_cards(south):
     doctor, shown = south.cluster.session(SOUTH, south.doctor.wallet), []
     for patient in patients:
         await patient.consent()
-        orders = [order("Clopidogrel"), order("Ibuprofen")]
+        orders = [order("Clopidogrel"), order("Aspirin")]
         cards = await settled(south.doctor, hook(patient.id, *orders), ["no-alerts"])
         by_command = await advise(doctor, patient.wallet.identity, orders)
         shown.append(([one | {"uuid": ""} for one in cards], [one.to_json() for one in by_command]))
@@ -336,7 +336,12 @@ async def test_decision_support_covers_own_patients_shared_charts_and_patient_gr
     selection = hook(
         ada.id, *ORDERS, order("Ibuprofen", id="i"), name="order-select", selections=["MedicationRequest/i"]
     )
-    assert kinds(await cards_for(south.doctor, selection)) == ["interaction"]
+    cards = await cards_for(south.doctor, selection)
+    assert kinds(cards) == ["interaction", "interaction"]
+    assert [card["extension"]["consilium.card"]["rule"]["name"] for card in cards] == [
+        "interactions",
+        "built-in rules",
+    ]
     other = hook(ada.id, order("Ibuprofen", subject={"reference": f"Patient/{bob}"}))
     assert (await south.doctor.post(SIGN, other)).status == 400
     narrow = await gateway.service(scope="system/Patient.rs system/MedicationRequest.rs system/Group.u")
@@ -420,7 +425,8 @@ async def test_results_and_the_patients_reports_reach_the_hook_and_the_command(s
         )
         for report in (allergy(patient=subject), medicine)
     ]
-    await sdk.records.import_records(ada.session, ada.wallet.identity, payloads)
+    for payload in payloads:
+        await sdk.contributions.contribute(ada.session, ada.wallet.identity, payload)
     await ada.consent()
     await south.cluster.wait_level()
     orders = [order(name) for name in ("Ramipril", "Amoxicillin", "Apixaban")]

@@ -1,8 +1,8 @@
 """The built-in rules (`built_in_rules.csv`), and the groups of drugs that they name (`built_in_groups.csv`).
 
-The table is model-labelled, and no pharmacist has reviewed it. A rule's `first` cell lists substances, classes or groups.
-Its `second` cell lists other drugs, diagnoses (`diagnosis: asthma`) or one limit (`potassium > 5.5`). A source supports
-the pairing, but not each member of a group or the severity. In a group, `-aspirin` excludes a member.
+The table is model-labelled, and no pharmacist has reviewed it. A rule's `first` cell lists substances, classes or
+groups. Its `second` cell lists other drugs, diagnoses (`diagnosis: asthma`) or one limit (`potassium > 5.5`). In a
+group, `-aspirin` excludes a member. The package's README describes the sources.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class BuiltInRule(NamedTuple):
 
 
 class Ingredient(NamedTuple):
-    """A substance of a product, and every name by which a rule can refer to it. `name` is empty if only its class is known."""
+    """A substance of a product, and the names that rules use for it. `name` is empty if only its class is known."""
 
     name: str
     labels: frozenset[str]

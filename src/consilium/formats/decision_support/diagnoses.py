@@ -48,7 +48,7 @@ DIAGNOSES: Final = {
         "kidney disease,? stage [45]|end.stage (renal|kidney)",
     ),
 }
-"""Each diagnosis has a pattern for the beginning of its ICD-10 codes, its SNOMED CT codes, and a pattern for its names."""
+"""Each diagnosis has a pattern for its ICD-10 codes, its SNOMED CT codes, and a pattern for its names."""
 _LASTING: Final = ("angioedema", "venous thrombosis", "coronary disease")
 """These diagnoses rule drugs out even after the episode has ended."""
 _NEGATION: Final = re.compile(

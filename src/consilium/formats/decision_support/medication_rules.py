@@ -208,7 +208,7 @@ def distinct(records: Iterable[ChartRecord]) -> tuple[ChartRecord, ...]:
 
 
 def _adds_to(order: Medication, medication: Medication) -> bool:
-    """Return whether the effects of two related medications certainly add up, which those of a gel and a tablet do not."""
+    """Return whether two related medications certainly add up, which a gel and a tablet do not."""
     return medication.is_certain and (order.acts_on_surface == medication.acts_on_surface)
 
 

@@ -1,6 +1,6 @@
 """Interpret the cells of rule tables: severities, and lists of drugs or codes.
 
-The `check_` functions raise ValueError for a new file. The others accept anything, because a stored table must keep working.
+The `check_` functions raise ValueError for a new file. The others accept anything, so that stored tables keep working.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def terms(cell: str) -> list[str]:
 
 
 def indicator_of(severity: str) -> Indicator:
-    """Return the urgency of a severity. An unknown one, which only a stored table can have, is judged by its beginning."""
+    """Return the urgency of a severity. A stored table's unknown severity is judged by its beginning."""
     if indicator := _known_indicator(severity):
         return indicator
     return (
@@ -62,7 +62,7 @@ def indicator_of(severity: str) -> Indicator:
 
 @lru_cache(_CACHED_CELLS)
 def alternatives(term: str) -> tuple[str, ...]:
-    """Return the known drugs and codes that a term such as `warfarin sodium, atc|B01AA04` lists, or nothing if one is unknown."""
+    """Return the drugs and codes in a term such as `warfarin, atc|B01AA04`, or nothing if one is unknown."""
     if value_set_name(term) or (term.startswith(LITERAL) and words(term.removeprefix(LITERAL))):
         return (term,)
     if not _LIST_SEPARATOR.search(term) and (known_term := _known_term(term)):

@@ -132,7 +132,7 @@ def read_rules(raw: bytes, file: str, name: str = "", tables: Tables | None = No
 
 
 def check_cells(rows_by_line: Mapping[int, Row], tables: Tables | None) -> None:
-    """Check that every drug, code, severity, gene and phenotype is understood. Raises ValueError, which names the others."""
+    """Check that every drug, code, severity, gene and phenotype is understood. Raises ValueError."""
     loaded_names = {
         name.casefold()
         for table in (tables or Tables()).tables

@@ -10,12 +10,14 @@ from consilium.formats import decision_support as cds
 from consilium.formats.decision_support.checks import OWN_RECORDS_ONLY
 from tests.unit.formats.decision_support.examples import chart, order, result, taken
 
-COMMON_DRUGS = """atorvastatin, levothyroxine, metformin, lisinopril, amlodipine, metoprolol succinate, albuterol inhaler,
+COMMON_DRUGS = """
+atorvastatin, levothyroxine, metformin, lisinopril, amlodipine, metoprolol succinate, albuterol inhaler,
 omeprazole, losartan potassium, gabapentin, hydrochlorothiazide, sertraline, simvastatin, montelukast, escitalopram,
 acetaminophen / hydrocodone, rosuvastatin, bupropion, furosemide, pantoprazole, trazodone, fluticasone nasal spray,
 tamsulosin, fluoxetine, carvedilol, duloxetine, meloxicam, clopidogrel, prednisone, citalopram, insulin glargine,
 potassium chloride, pravastatin, tramadol, aspirin, alprazolam, ibuprofen, cyclobenzaprine, amoxicillin, allopurinol,
-venlafaxine, zolpidem, apixaban, cetirizine, cephalexin, azithromycin, doxycycline, famotidine, naproxen, nitrofurantoin"""
+venlafaxine, zolpidem, apixaban, cetirizine, cephalexin, azithromycin, doxycycline, famotidine, naproxen,
+nitrofurantoin"""
 
 
 def interruptions_per_200(charts):

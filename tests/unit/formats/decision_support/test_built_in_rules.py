@@ -23,14 +23,16 @@ from tests.unit.formats.decision_support.examples import (
 
 NO_ALERTS, CRITICAL, RESULT = ["info no-alerts"], ["critical interaction"], ["critical result"]
 WOMAN = {"resourceType": "Patient", "gender": "female", "birthDate": "1968-04-12"}
-HIGH_PRIORITY_PAIRS = """Adderall + Nardil; atazanavir + esomeprazole; febuxostat + azathioprine; sertraline + phenelzine;
+HIGH_PRIORITY_PAIRS = """
+Adderall + Nardil; atazanavir + esomeprazole; febuxostat + azathioprine; sertraline + phenelzine;
 irinotecan + ketoconazole; Pethidin + selegiline patch; amitriptyline + tranylcypromine; sotalol + moxifloxacin;
 ramelteon + fluvoxamine; darunavir + rifampin; simvastatin + clarithromycin; dihydroergotamine nasal spray + ritonavir;
 tizanidine + ciprofloxacin; tranylcypromine + procarbazine; sumatriptan + moclobemide"""
 OTHER_DANGEROUS_PAIRS = """rxnorm|36567 + rxnorm|21212; atc|M03BX02 + atc|J01MA02; Vytorin 10/40 + Paxlovid;
 SimvaHEXAL 40 mg + Klacid; Metoprololsuccinat 95 mg + Verapamilhydrochlorid; Kaliumchlorid + Spironolacton;
 Lithiumcarbonat + lisinopril / hydrochlorothiazide; Johanniskraut + Ciclosporin; St. John's Wort + tacrolimus;
-nitroglycerin ointment + Cialis; Isosorbiddinitrat + Sildenafil; Glyceroltrinitrat + Viagra; Marcumar + miconazole oral gel;
+nitroglycerin ointment + Cialis; Isosorbiddinitrat + Sildenafil; Glyceroltrinitrat + Viagra;
+Marcumar + miconazole oral gel;
 MTX + Cotrim forte; Entresto + atc|C09AA05; warfarin + Advil Liqui-Gel 200 mg; Natriumvalproat + Meropenem;
 ciprofloxacin 500 mg tablet with eye drops + Zanaflex; atc|C09AA10 + lithium"""
 HARMLESS_PAIRS = """simvastatin + ketoconazole 2% shampoo; simvastatin + erythromycin ophthalmic ointment;

@@ -79,7 +79,7 @@ def test_a_penicillin_allergy_applies_to_amoxicillin_in_any_coding(allergen, med
         ("Sulfa", "Erythromycin-sulfisoxazole", ["critical allergy"]),
         ("Steroids", "Budesonide", ["critical allergy"]),
         ("ASA", "Ibuprofen", ["critical allergy"]),
-        ("Butalbital", "Acetaminophen-butalbital 325-50 mg", ["critical allergy", *NOT_CHECKED]),
+        ("Zorblax", "Acetaminophen-zorblax 325-50 mg", ["critical allergy", *NOT_CHECKED]),
         ("Penicillin", "24 HR metoprolol succinate 50 MG Extended Release Oral Tablet [Toprol]", NO_ALERTS),
         ("Penicillin", "Paracetamol 500 mg at 8 pm if needed", NO_ALERTS),
         ("Penicillin", "Tylenol 325 mg", NO_ALERTS),
