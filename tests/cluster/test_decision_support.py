@@ -351,7 +351,12 @@ async def test_decision_support_covers_own_patients_shared_charts_and_patient_gr
     by_number = hook("4711", name="patient-view")
     assert kinds(await cards_for(south.doctor, by_number)) == ["not-checked"]
     by_number["prefetch"] = {"patient": {"resourceType": "Patient", "id": "4711", "identifier": [number]}}
-    assert kinds(await cards_for(south.doctor, by_number))[-1] == "overdue"
+    *cards, limit = await cards_for(south.doctor, by_number)
+    assert kinds(cards)[-1] == "overdue"
+    assert (limit["indicator"], limit["extension"]["consilium.card"]["coverage"]) == (
+        "info",
+        "standing-limit",
+    )
 
     members = [{"entity": {"reference": f"Patient/{one}"}} for one in (ada.id, stranger.id)]
     group = {"resourceType": "Group", "type": "person", "actual": True, "member": members}

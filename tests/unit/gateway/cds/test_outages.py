@@ -32,7 +32,12 @@ async def test_each_decision_support_failure_returns_a_warning_card_instead_of_a
         async def detail():
             headers = {"Authorization": "Bearer lee"}
             async with http.post("/cds-services/order-sign", json=call, headers=headers) as response:
-                (card,) = (await response.json())["cards"]
+                cards = (await response.json())["cards"]
+            (card,) = (
+                card
+                for card in cards
+                if card["extension"]["consilium.card"].get("coverage") != "standing-limit"
+            )
             assert (card["indicator"], card["source"]["topic"]["code"]) == ("warning", "not-checked")
             return card["detail"]
 
