@@ -101,7 +101,10 @@ async def test_the_worklist_has_whole_pages_that_do_not_count_hidden_patients(cl
     ("detail", "status"),
     [
         ({"code": concept("loinc|9318-7|Urine albumin/creatinine ratio")}, "overdue"),
-        ({"kind": "MedicationRequest", "productCodeableConcept": concept("Amlodipine 5 mg")}, "overdue"),
+        (
+            {"kind": "MedicationRequest", "productCodeableConcept": concept("Amlodipine 5 mg")},
+            "not-prescribed",
+        ),
         ({"kind": "Appointment", "code": None, "description": "Review visit"}, "overdue"),
         ({"code": concept("loinc|20447-9")}, "unknown"),
         ({"kind": "MedicationRequest", "productCodeableConcept": concept("Sertraline 50 mg")}, "unknown"),
