@@ -36,6 +36,7 @@ export class Decisions<T extends Described> {
   readonly #kinds = new Map<T, DecisionKind | undefined>();
   readonly #targets = new Map<T, Set<unknown>>();
   readonly #keys = new Map<T, string[]>();
+  readonly #after = new Map<T, T[]>();
 
   constructor(context: Context, records: readonly T[], links: OrderLinks<T>) {
     this.#context = context;
@@ -74,8 +75,13 @@ export class Decisions<T extends Described> {
 
   /** Returns the decisions about a record's medicine that were made after it, newest first. */
   after(record: T): T[] {
-    return [...this.#kinds.keys()].filter((decision) => decision !== record
-      && (this.cites(decision, record) || (this.#isAbout(decision, record) && this.#precedes(record, decision))));
+    if (this.#kinds.size && !this.#after.has(record)) {
+      const [keys, identifiers] = [this.#relatedKeys(record), identifiersOf(record.resource)];
+      this.#after.set(record, [...this.#targets].filter(([decision, targets]) => decision !== record && (targets.has(record.resource)
+        || (this.keys(decision).some((key) => keys.has(key)) && (identifiers.some((identifier) => targets.has(identifier)) || this.#precedes(record, decision)))))
+        .map(([decision]) => decision));
+    }
+    return this.#after.get(record) ?? [];
   }
 
   /** Returns the newest decision that takes a record's place in the list. The record may be unconfirmed. */
@@ -90,7 +96,12 @@ export class Decisions<T extends Described> {
   }
 
   #isAbout(decision: T, record: T): boolean {
-    return [record, ...this.#links.ordersSince(record)].some((related) => this.keys(related).some((key) => this.keys(decision).includes(key)));
+    const keys = this.#relatedKeys(record);
+    return this.keys(decision).some((key) => keys.has(key));
+  }
+
+  #relatedKeys(record: T): Set<string> {
+    return new Set([record, ...this.#links.ordersSince(record)].flatMap((related) => this.keys(related)));
   }
 
   #compare(first: T, second: T): number {

@@ -109,7 +109,16 @@ def refusals() -> str:
 
 def substance_tables() -> str:
     """Generate the words with which the medication list recognises a substance."""
-    names = ("NAME_CHARS_MAX", "FORMS", "FILLERS", "MINERALS", "SALTS", "SYNONYMS")
+    names = (
+        "NAME_CHARS_MAX",
+        "FORMS",
+        "ALSO_INJECTED",
+        "VAGUE_NAMES",
+        "FILLERS",
+        "MINERALS",
+        "SALTS",
+        "SYNONYMS",
+    )
     return HEAD + "".join(
         f"export const {name} = {json.dumps(getattr(substance_names, name))};\n" for name in names
     )

@@ -65,6 +65,8 @@ class Decisions(Generic[EntryT]):
             if not record.entry.is_patient_supplied and (kind := decision_of(record.resource))
         }
         self._targets = {decision: self._targets_of(decision) for decision in self._kinds}
+        self._sequences = {decision: _sequence(decision) for decision in self._kinds}
+        self._after: dict[AnyRecord, list[Record[EntryT]]] = {}
         self._superseding: dict[AnyRecord, Record[EntryT] | None] = {}
 
     def kind(self, record: Record[EntryT] | None) -> str:
@@ -89,15 +91,22 @@ class Decisions(Generic[EntryT]):
 
     def after(self, record: Record[EntryT]) -> list[Record[EntryT]]:
         """Return the decisions about a record's medicine that were made after it, newest first."""
-        return [
-            decision
-            for decision in self._kinds
-            if decision is not record
-            and (
-                self.cites(decision, record)
-                or (self._is_about(decision, record) and _precedes(record, decision))
-            )
-        ]
+        if self._kinds and record not in self._after:
+            keys, identifiers = self._related_keys(record), set(identifiers_of(record.resource))
+            date = asserted_date(record)
+            self._after[record] = [
+                decision
+                for decision, targets in self._targets.items()
+                if decision is not record
+                and (
+                    id(record.resource) in targets
+                    or (
+                        not keys.isdisjoint(self.keys(decision))
+                        and (targets & identifiers or _precedes(record, date, self._sequences[decision]))
+                    )
+                )
+            ]
+        return self._after.get(record, [])
 
     def superseding(self, record: Record[EntryT]) -> Record[EntryT] | None:
         """Return the newest decision that takes a record's place in the list. The record may be unconfirmed."""
@@ -120,8 +129,10 @@ class Decisions(Generic[EntryT]):
         return None
 
     def _is_about(self, decision: Record[EntryT], record: Record[EntryT]) -> bool:
-        related_records = (record, *self._links.orders_since(record))
-        return any(not self.keys(decision).isdisjoint(self.keys(related)) for related in related_records)
+        return not self.keys(decision).isdisjoint(self._related_keys(record))
+
+    def _related_keys(self, record: Record[EntryT]) -> set[str]:
+        return self.keys(record).union(*map(self.keys, self._links.orders_since(record)))
 
     def _targets_of(self, decision: Record[EntryT]) -> set[object]:
         targets: set[object] = set()
@@ -134,11 +145,11 @@ def _sequence(record: AnyRecord) -> tuple[float, int]:
     return asserted_date(record).start.timestamp(), record.entry.recorded_ms
 
 
-def _precedes(record: AnyRecord, decision: AnyRecord) -> bool:
+def _precedes(record: AnyRecord, date: ClinicalDate, decision_sequence: tuple[float, int]) -> bool:
     """Return whether a record is older than a decision. If its date leaves that open, the ledger's order decides."""
-    date = asserted_date(record)
     if date.has_time:
-        return _sequence(record) < _sequence(decision)
-    age = asserted_date(decision).start - date.start
-    is_possibly_older = age > -timedelta(days=1) and record.entry.recorded_ms <= decision.entry.recorded_ms
+        return (date.start.timestamp(), record.entry.recorded_ms) < decision_sequence
+    decided_s, decision_recorded_ms = decision_sequence
+    age = timedelta(seconds=decided_s - date.start.timestamp())
+    is_possibly_older = age > -timedelta(days=1) and record.entry.recorded_ms <= decision_recorded_ms
     return is_possibly_older or age >= timedelta(hours=_DATE_SPAN_HOURS[len(date.iso)])

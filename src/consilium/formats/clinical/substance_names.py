@@ -11,12 +11,13 @@ the tables below to the browser. They are model-labelled, and no pharmacist has 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from functools import lru_cache
 from typing import Final
 
 from consilium.formats.clinical.records import AnyRecord, fold
 from consilium.formats.fhir.display import recorded_name, select
-from consilium.formats.fhir.values import text
+from consilium.formats.fhir.values import parts, text
 
 CACHED_NAMES_MAX: Final = 4_096
 NAME_CHARS_MAX: Final = 300
@@ -31,6 +32,14 @@ FORMS: Final = {
     "slow": "extended prolonged modified sustained retard retardtabletten retardkapseln er xr xl sr mr",
 }
 """The words for the forms that get a line of their own."""
+ALSO_INJECTED: Final = (
+    "aripiprazole buprenorphine dexamethasone diazepam flupentixol fluphenazine furosemide haloperidol hydrocortisone "
+    "hydromorphone levetiracetam lorazepam methylprednisolone morphine olanzapine oxycodone paliperidone prednisolone "
+    "risperidone sumatriptan vancomycin zuclopenthixol"
+)
+"""The substances whose injection gets a line of its own, because a patient can have it in addition to tablets."""
+VAGUE_NAMES: Final = "insulin vitamin study trial compound compounded rezeptur"
+"""The words that identify no substance on their own."""
 FILLERS: Final = (
     "mg mcg ug \u03bcg g ml l iu ie u unt unit units meq mmol microgram micrograms milligram milligrams hr actuat dose "
     "metered oral po tablet tablets tab tabs tbl tablette tabletten filmtablette filmtabletten film coated capsule "
@@ -85,6 +94,11 @@ _WORD: Final = re.compile(r"[^\W\d_][^\W_]*")
 _NUMBERED_NAME: Final = re.compile(r"\b(vitamin [bk]|omega|factor|faktor)[ -](?=\d)")
 _SEPARATOR: Final = re.compile(r"[/+,;&(]|\b(?:and|with|und|mit)\b")
 _BRAND: Final = re.compile(r"\[[^\]]*\]$")
+_INSULIN_MIXTURE: Final = re.compile(r"\b(?:25/75|75/25|30/70|70/30|50/50)\b")
+_INJECTION: Final = re.compile(r"inject|syringe")
+_PARENTHESES: Final = re.compile(r"\([^()]*\)")
+_ATC_CODE: Final = re.compile(r"/atc\|")
+_ATC_CLASS: Final = re.compile(r"/atc\|.{1,5}$")
 
 
 def medication_keys(record: AnyRecord) -> set[str]:
@@ -94,12 +108,36 @@ def medication_keys(record: AnyRecord) -> set[str]:
         return keys
     own_key = substance_key(record.name)
     form, _, substances = own_key.partition(":")
-    displays = (display for concept in record.concepts for display in select(concept, "coding.display"))
-    coded_keys = {substance_key(text(display)) for display in displays} - {"", own_key}
+    codings = [
+        (f"{text(coding.get('system'))}|{text(coding.get('code'))}", text(coding.get("display")))
+        for concept in record.concepts
+        for coding in parts(select(concept, "coding"))
+    ]
+    keys -= _broad_codes({code for code, _ in codings}, record.name)
+    # An ATC code is the same for morphine's modified-release tablets and its drops.
+    keys = {f"{form}:{key}" if form and _ATC_CODE.search(key) else key for key in keys}
+    displays = (display for code, display in codings if not _ATC_CLASS.search(code))
+    coded_keys = set(map(substance_key, displays)) - {"", own_key}
     # The code of a brand such as "Corvo 5 mg" can name its substance. Several names can be a combination's ingredients.
     if substances and " " not in substances and len(coded_keys) == 1:
         keys |= {key for key in coded_keys if key.startswith(f"{form}:")}
     return (keys | {own_key}) - {""}
+
+
+def _broad_codes(codes: set[str], name: str) -> set[str]:
+    """Return the codes that another medicine may have too.
+
+    These are an ATC class, and several codes of one system on a combination or a special form, because some EHRs list
+    each ingredient's code beside the product's.
+    """
+    form, _, substances = substance_key(_PARENTHESES.sub(" ", name)).partition(":")
+    counts_by_system = Counter(code.partition("|")[0] for code in codes)
+    return {
+        code
+        for code in codes
+        if _ATC_CLASS.search(code)
+        or ((form or " " in substances) and counts_by_system[code.partition("|")[0]] > 1)
+    }
 
 
 def substance_key(name: str) -> str:
@@ -110,7 +148,7 @@ def substance_key(name: str) -> str:
 @lru_cache(maxsize=CACHED_NAMES_MAX)
 def _key_of(name: str) -> str:
     name = _SYNONYM.sub(lambda match: _SUBSTANCE_BY_NAME[match[0]], _BRAND.sub("", fold(name)))
-    substances: set[str] = set()
+    substances = {"mix"} if "insulin" in name and _INSULIN_MIXTURE.search(name) else set[str]()
     for part in _SEPARATOR.split(_NUMBERED_NAME.sub(r"\1", name)):
         words = [word for word in _WORD.findall(part) if word not in _IGNORED_WORDS]
         if words and words[0] not in _MINERALS and words[0] != "vitamin":
@@ -118,7 +156,11 @@ def _key_of(name: str) -> str:
         substances.update(map(_spelling, words))
     stated_forms = set(map(_FORM_BY_WORD.get, _WORD.findall(name)))
     form = next((form for form in FORMS if form in stated_forms), "")
-    return f"{form}:{' '.join(sorted(substances))}" if substances else ""
+    if substances.issubset(map(_spelling, VAGUE_NAMES.split())):
+        return ""
+    if _INJECTION.search(name) and not substances.isdisjoint(map(_spelling, ALSO_INJECTED.split())):
+        form = "injected"
+    return f"{form}:{' '.join(sorted(substances))}"
 
 
 def _spelling(word: str) -> str:
