@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
+from consilium.client.content_ids import is_content
 from consilium.client.crypto import boxes, sharing, wallet_shares
 from consilium.client.crypto.envelope import (
     Context,
@@ -534,6 +535,8 @@ class Custodian:
         if _is_held_elsewhere(state, record_id, page.custody_by_epoch):
             return True
         verdict = decision.verdicts[verdict_index]
+        if page.only.without_author is not None and is_content(record_id):
+            return True  # Only charts send this filter, and they do not list content records.
         record, is_erased = records.known_record(state, record_id)
         if record is None or not access.opens(verdict, record, record_id):
             return True

@@ -11,7 +11,7 @@ Source: RFC 9110, section 14 (ranges).
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import structlog
@@ -20,9 +20,9 @@ from aiohttp import hdrs, web
 from consilium.client.rpc.streaming import PARTIAL_HEADER, SIGNATURE_HEADER
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.custody.custodian import ReleasedFile
-from consilium.node.rpc.streams import BYTES, Route, refused, send
+from consilium.node.rpc.streams import BYTES, Route, part_of, refused, requested_range, send
 from consilium.runtime.threads import in_vault_thread
-from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
+from consilium.storage.vault.port import EnvelopeStore
 
 RELEASE_PATH: Final = "/release/{transaction:[0-9a-f]{64}}/{operation:[0-9]{1,4}}/{record:[0-9a-f]{32}}"
 RELEASES_AT_ONCE: Final = 64
@@ -72,7 +72,7 @@ class ReleasedFiles:
             _signature(request),
             record_id,
         )
-        start, end = _range(request, released_file.size)
+        start, end = requested_range(request, released_file.size)
         headers = {
             **BYTES,
             PARTIAL_HEADER: released_file.sealed_partials.hex(),
@@ -86,20 +86,6 @@ class ReleasedFiles:
         return await send(request, chunks, self._on_broken, headers, in_vault_thread, status)
 
 
-def part_of(vault: EnvelopeStore, envelope_digest: bytes, start: int, end: int) -> Iterator[bytes]:
-    """Yield a byte range of an envelope without verifying it. The reader verifies each chunk's tag and the anchor.
-
-    Raises Refused if the envelope is erased during the download, which aborts the connection.
-    """
-    while start < end:
-        chunk_index, offset = divmod(start, PIECE_BYTES)
-        chunk = (vault.piece(envelope_digest, chunk_index) or b"")[offset : offset + end - start]
-        if not chunk:
-            raise Refused("vault.deleted", envelope_digest.hex())
-        yield chunk
-        start += len(chunk)
-
-
 def _signature(request: web.Request) -> bytes:
     header_value = request.headers.get(SIGNATURE_HEADER, "")
     try:
@@ -110,15 +96,3 @@ def _signature(request: web.Request) -> bytes:
     raise Refused(
         "custodian.bad_signature", f"the header {SIGNATURE_HEADER} must have {SIGNATURE_CHARS} hex digits"
     )
-
-
-def _range(request: web.Request, size: int) -> tuple[int, int]:
-    """Return the requested byte range. Raises Refused `rpc.invalid_params` if it is outside the envelope."""
-    try:
-        requested_range = request.http_range
-    except ValueError:
-        requested_range = slice(-1, None)
-    start, end = requested_range.start or 0, min(size, requested_range.stop or size)
-    if not 0 <= start < end:
-        raise Refused("rpc.invalid_params", f"Range: not satisfiable for an envelope of {size} bytes")
-    return start, end

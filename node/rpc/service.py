@@ -36,9 +36,9 @@ from consilium.node.rpc.api import AccountingPage, ReleasedPiece, SubmitOutcome
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.history import points_of
 from consilium.node.rpc.outdated_clients import require_understood
-from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
+from consilium.node.rpc.streams import part_of
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.services.gateway_registrations import list_clients, list_staff
 from consilium.node.services.patient_data.service import PatientDataService, Signed

@@ -2,7 +2,7 @@
 
     GET /backup                    the node's backup (docs/guides/operators/backup.md)
     PUT /vault/{digest}            upload an envelope; 201 with its digest and length once it is durable
-    GET /vault/{digest}            download an envelope; 404 if it is not stored
+    GET /vault/{digest}            download an envelope; 404 if it is not stored. With `Range`, at most 8 MiB of it
     GET /vault                     the envelope size limit and the free space in bytes, as JSON
     GET /vault/{digest}/received   the bytes received so far and whether the upload is complete, as JSON
 
@@ -29,13 +29,14 @@ from consilium.client.crypto.record_streams import head_length
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.threads import InThread, entered, in_vault_thread
-from consilium.storage.vault.port import STREAM_BYTES_MAX, EnvelopeStore, Incoming
+from consilium.storage.vault.port import PIECE_BYTES, STREAM_BYTES_MAX, EnvelopeStore, Incoming
 
 PIECE_TIMEOUT_S: Final = 60.0
 BACKUP_PATH: Final = "/backup"
 BACKUPS_AT_ONCE: Final = 1
 VAULT_PATH: Final = "/vault/{digest:[0-9a-f]{64}}"
 STREAMS_AT_ONCE: Final = 16
+RANGE_BYTES_MAX: Final = 8 * 1024 * 1024
 BUFFER_BYTES: Final = 1024 * 1024
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
 """The disk space that uploads must leave free, because the chain keeps growing."""
@@ -105,6 +106,7 @@ class VaultStreams:
         self._on_broken = on_broken
         self._free_bytes = free_bytes
         self._slots = asyncio.Semaphore(STREAMS_AT_ONCE)
+        self._download_slots = asyncio.Semaphore(STREAMS_AT_ONCE)
 
     @property
     def routes(self) -> tuple[Route, ...]:
@@ -130,8 +132,10 @@ class VaultStreams:
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
         digest = bytes.fromhex(request.match_info["digest"])
-        async with self._slots:
+        async with self._download_slots:
             try:
+                if hdrs.RANGE in request.headers:
+                    return await self._get_range(request, digest)
                 chunks = await in_vault_thread(self._vault.read, digest)
             except Refused as refusal:
                 return refused(refusal)
@@ -139,6 +143,22 @@ class VaultStreams:
                 return refused(Refused("vault.unknown", digest.hex()))
             _log.info("vault.handed_out", digest=digest.hex(), by=request.remote)
             return await send(request, chunks, self._on_broken, thread=in_vault_thread)
+
+    async def _get_range(self, request: web.Request, digest: bytes) -> web.StreamResponse:
+        size = await in_vault_thread(self._vault.size, digest)
+        if size is None:
+            raise Refused("vault.unknown", digest.hex())
+        start, end = requested_range(request, size)
+        end = min(end, start + RANGE_BYTES_MAX)
+        if not start:
+            _log.info("vault.handed_out", digest=digest.hex(), by=request.remote)
+        headers = {
+            **BYTES,
+            hdrs.CONTENT_LENGTH: str(end - start),
+            hdrs.CONTENT_RANGE: f"bytes {start}-{end - 1}/{size}",
+        }
+        chunks = part_of(self._vault, digest, start, end)
+        return await send(request, chunks, self._on_broken, headers, in_vault_thread, 206)
 
     async def _put(self, request: web.Request) -> web.StreamResponse:
         digest = bytes.fromhex(request.match_info["digest"])
@@ -269,3 +289,29 @@ async def send(
         if close is not None:
             await thread(close)
     return response
+
+
+def part_of(vault: EnvelopeStore, envelope_digest: bytes, start: int, end: int) -> Iterator[bytes]:
+    """Yield a byte range of an envelope without verifying it. The reader verifies each chunk's tag and the anchor.
+
+    Raises Refused if the envelope is erased during the download, which aborts the connection.
+    """
+    while start < end:
+        chunk_index, offset = divmod(start, PIECE_BYTES)
+        chunk = (vault.piece(envelope_digest, chunk_index) or b"")[offset : offset + end - start]
+        if not chunk:
+            raise Refused("vault.deleted", envelope_digest.hex())
+        yield chunk
+        start += len(chunk)
+
+
+def requested_range(request: web.Request, size: int) -> tuple[int, int]:
+    """Return the requested byte range. Raises Refused `rpc.invalid_params` if it is outside the envelope."""
+    try:
+        byte_range = request.http_range
+    except ValueError:
+        byte_range = slice(-1, None)
+    start, end = byte_range.start or 0, min(size, byte_range.stop or size)
+    if not 0 <= start < end:
+        raise Refused("rpc.invalid_params", f"Range: not satisfiable for an envelope of {size} bytes")
+    return start, end

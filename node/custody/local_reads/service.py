@@ -17,6 +17,7 @@ from nacl.utils import random
 from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context, EnvelopeHead, parse
+from consilium.client.crypto.record_streams import PREVIEW_BYTES, split_head
 from consilium.client.crypto.wrapping import author_key_pairs, unwrap_with_key_pairs
 from consilium.client.rpc.local_access_log import (
     READING_VERSION,
@@ -61,14 +62,22 @@ class Envelopes(Protocol):
 
     def get(self, digest: bytes) -> bytes | None: ...
 
+    def size(self, digest: bytes) -> int | None: ...
+
+    def piece(self, digest: bytes, number: int) -> bytes | None: ...
+
 
 class _FoundRecord(NamedTuple):
-    """A readable record. `envelope` is None if it does not fit into the page."""
+    """A readable record. `envelope` is None if it does not fit into the page.
+
+    `beginning` is set if it would not fit into any page.
+    """
 
     record_id: bytes
     entry: records.Record
     head: EnvelopeHead
     envelope: bytes | None
+    beginning: bytes | None = None
 
 
 class _CachedState:
@@ -117,7 +126,7 @@ class LocalReadService:
         entries = [
             self._entry(record_id, request.patient, denied_ids, state) for record_id in request.records
         ]
-        heads = [parse(self._envelope(entry)).head for entry in entries]
+        heads = [split_head((self._beginning(entry),)).head for entry in entries]
         self._log_read(request, state)
         key_pairs = author_key_pairs(self.wallet.point_secret)
         data_keys = [
@@ -144,13 +153,15 @@ class LocalReadService:
         last_keys = unwrap_all(found_records[shared_count:])
         outcomes = [*(first_keys.result() if first_keys else ()), *last_keys]
         data_keys, values = [], []
-        for (record_id, entry, _, envelope), outcome in zip(found_records, outcomes, strict=True):
+        for (record_id, entry, _, envelope, beginning), outcome in zip(found_records, outcomes, strict=True):
             if isinstance(outcome, Refused):
                 withheld.append(UnreadableValue(Hex16(record_id), outcome.code, outcome.detail))
             else:
                 data_keys.append(outcome)
                 written = _encoded_standing(state, record_id, entry)
-                values.append(OwnRecordValue(Hex16(record_id), codec.encode(entry), written, envelope))
+                values.append(
+                    OwnRecordValue(Hex16(record_id), codec.encode(entry), written, envelope, beginning)
+                )
         return OwnPageValue(boxes.seal_to(request.ephemeral, codec.encode(data_keys)), values, withheld)
 
     def _unwrap_all(
@@ -158,7 +169,7 @@ class LocalReadService:
     ) -> list[bytes | Refused]:
         """Return each record's data key, or the error that its wrap has caused."""
         outcomes: list[bytes | Refused] = []
-        for record_id, entry, head, _ in found_records:
+        for record_id, entry, head, *_ in found_records:
             try:
                 outcomes.append(unwrap_with_key_pairs(head, self._context(record_id, entry), key_pairs))
             except Refused as refusal:
@@ -172,6 +183,11 @@ class LocalReadService:
         for record_id in request.records:
             try:
                 entry = self._entry(record_id, request.patient, denied_ids, state)
+                if (self._vault.size(entry.envelope) or 0) > PAGE_BYTES_MAX:
+                    beginning = self._beginning(entry)
+                    head = split_head((beginning,)).head
+                    found_records.append(_FoundRecord(record_id, entry, head, None, beginning))
+                    continue
                 envelope = self._envelope(entry)
                 head = parse(envelope).head
             except Refused as refusal:
@@ -327,6 +343,9 @@ class LocalReadService:
 
     def _context(self, record_id: bytes, entry: records.Record) -> Context:
         return Context(self._chain_id, record_id, entry.compartment, entry.epoch, entry.author)
+
+    def _beginning(self, entry: records.Record) -> bytes:
+        return (self._vault.piece(entry.envelope, 0) or self._envelope(entry))[:PREVIEW_BYTES]
 
     def _envelope(self, entry: records.Record) -> bytes:
         envelope = self._vault.get(entry.envelope)

@@ -26,6 +26,8 @@ from consilium.ledger.errors import Refused
 
 BEGINNING_BYTES: Final = HEAD_LENGTH_BYTES + HEAD_BYTES_MAX + stream.STREAM_HEADER_BYTES
 """The maximum combined size of an envelope's head and its stream header."""
+PREVIEW_BYTES: Final = BEGINNING_BYTES + stream.CHUNK_BYTES + stream.CHUNK_OVERHEAD_BYTES
+"""The number of an envelope's first bytes that always include its first chunk."""
 
 
 class HeadAndRest(NamedTuple):

@@ -261,7 +261,8 @@ class Unpadder:
             self._length = int.from_bytes(self._prefix, "big")
         remaining_bytes = max(0, self._length - self._received_bytes)
         self._received_bytes += len(plaintext)
-        if any(plaintext[remaining_bytes:]):
+        padding = plaintext[remaining_bytes:]
+        if padding != bytes(len(padding)):
             raise Refused("sealing.damaged", "the padding is not zero")
         return plaintext[:remaining_bytes]
 

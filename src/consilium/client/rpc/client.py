@@ -458,6 +458,12 @@ class RpcClient:
         )
         return response.envelope
 
+    async def envelope_range(self, digest: bytes, start: int, end: int) -> bytes:
+        """Return the bytes of a stored envelope from `start`, up to `end` or its last byte. Privileged."""
+        from consilium.client.rpc.streaming import get_range
+
+        return await get_range(self._open(), self.urls[0], digest, self._token, start, end)
+
     async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
         """Deposit up to PARCELS_PER_CALL_MAX encrypted key shares with the custodian at the first URL.
 

@@ -29,13 +29,14 @@ class OwnRecordValue(msgspec.Struct, frozen=True):
     """A record in the result of `readings.page`.
 
     `entry` is its state entry, and `written` is that of its bundle's reason, if there is one. `envelope` is None if
-    it does not fit into the page.
+    it does not fit into the page. If it would fit into no page, `beginning` has its head and first chunk.
     """
 
     record: Hex16
     entry: bytes
     written: bytes | None
     envelope: bytes | None
+    beginning: bytes | None = None
 
 
 class UnreadableValue(msgspec.Struct, frozen=True):

@@ -191,6 +191,26 @@ def get_envelope(
     return download(url, f"/vault/{digest.hex()}", token, tls)
 
 
+async def get_range(
+    session: aiohttp.ClientSession, url: str, digest: bytes, token: str | None, start: int, end: int
+) -> bytes:
+    """Return the bytes `start` to `end` (exclusive) of an envelope in a node's vault. Raises like `get_envelope`."""
+    address = stream_url(url, f"/vault/{digest.hex()}")
+    headers = {"Range": f"bytes={start}-{end - 1}", **bearer(token)}
+    with _translate_connection_errors(address):
+        async with session.get(
+            address,
+            headers=headers,
+            allow_redirects=False,
+            timeout=_download_timeout(),
+            read_bufsize=LARGE_PIECE_BYTES,
+        ) as response:
+            await _require_status(response, 206, address)
+            if not 0 < (response.content_length or 0) <= end - start:
+                raise Refused("rpc.remote_error", f"{address}: the range has the wrong length")
+            return await response.read()
+
+
 class ReleasedRecord(NamedTuple):
     """A custodian's streamed release of one record: the encrypted partial decryption, the envelope's size and its
     pieces.

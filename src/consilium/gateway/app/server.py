@@ -48,6 +48,8 @@ from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.files.reading import ContentReader
+from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.gate.role_limits import RolePolicy
@@ -245,6 +247,7 @@ async def serve(
     )
     exports = stores.bulk.exports
     charts.listeners += [exports, accountings, limits]
+    content_reader = ContentReader(session.identity, context.custodians, charts, foreign_charts)
     charts.on_link = limits.add_link
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
@@ -421,6 +424,8 @@ async def serve(
     app[searching.PATIENT_FINDER] = exchange.search
     launch_search: PatientSearch = partial(search_for_launch, patient_search, gate)
     app[PATIENT_SEARCH] = launch_search
+    app[CONTENT_STORE] = content_store(session, database, context.folder)
+    app[CONTENT_READER] = content_reader
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health.report, BacklogMetrics(database), *registries)

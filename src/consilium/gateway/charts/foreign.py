@@ -65,6 +65,11 @@ class ForeignCharts:
         async with self._session(requester, patient) as (_, session):
             return (await scope_of(session, requester.purpose, patient[NETWORK_BYTES:], wait=False)).permitted
 
+    async def session_of(self, requester: FhirRequester, patient: bytes) -> Session:
+        """Return the practitioner's session in the patient's network."""
+        async with self._session(requester, patient) as (_, session):
+            return session
+
     async def close(self) -> None:
         """Close the connections to other networks."""
         if self._readers is not None:

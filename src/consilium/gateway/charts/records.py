@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from consilium.client.content_ids import is_content
 from consilium.client.operations.charts import access as reading, own_records
 from consilium.client.operations.charts.access import Fetched, Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
@@ -431,7 +432,10 @@ def _shown(lines: Iterable[RecordLine]) -> list[RecordLine]:
     return [
         line
         for line in lines
-        if line.visible and not line.is_placeholder and (line.written is None or not line.written.is_hidden)
+        if line.visible
+        and not line.is_placeholder
+        and not is_content(line.record)
+        and (line.written is None or not line.written.is_hidden)
     ]
 
 

@@ -21,6 +21,7 @@ from consilium.gateway.charts.polling import REQUEST_KEY
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.addresses import BASE, route_of
 from consilium.gateway.rest.enforcement import GATE, gate_middleware
+from consilium.gateway.rest.files import DEADLINE
 from consilium.gateway.rest.outcomes import (
     RETRY_AFTER_S,
     kind_of,
@@ -145,7 +146,8 @@ async def _handle_and_write(request: web.Request, handler: _Handler) -> web.Stre
     """Handle a request and write its response, each with a timeout, so that a stalled client cannot hold resources."""
     timeout_s = options_of(request).timeout_s or HANDLER_TIMEOUT_S
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s) as deadline:
+            request[DEADLINE] = deadline
             response = await handler(request)
     except TimeoutError:
         response = _json_response(

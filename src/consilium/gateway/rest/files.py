@@ -7,7 +7,9 @@ Source: RFC 9110, section 14.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from typing import Final, Self
 
 from aiohttp import hdrs, web
@@ -19,6 +21,57 @@ from consilium.runtime.net.abort import abort_transport
 
 SLOWEST_BYTES_S: Final = 256 * 1024
 """The minimum transfer rate. Slower clients are disconnected."""
+IDLE_S: Final = 60.0
+"""How long a client may pause while it sends or receives a stream."""
+STREAM_S_MAX: Final = 3 * 24 * 3600.0
+"""The time limit of one stream. It suffices for 60 GiB at the minimum rate."""
+DEADLINE: Final = web.RequestKey("deadline", asyncio.Timeout)
+"""The request key that holds the handler's timeout."""
+
+
+async def body_pieces(request: web.Request) -> AsyncIterator[bytes]:
+    """Yield an authorised upload of any size. The handler's timeout grows with the bytes that arrive."""
+    deadline = request.get(DEADLINE)
+    while True:
+        async with asyncio.timeout(IDLE_S):
+            piece = await request.content.readany()
+        if not piece:
+            return
+        if deadline is not None and (end_s := deadline.when()) is not None and not deadline.expired():
+            deadline.reschedule(end_s + len(piece) / SLOWEST_BYTES_S)
+        yield piece
+
+
+class StreamedDownload(web.StreamResponse):
+    """A response that is generated after the gate has passed it. A failure aborts the connection."""
+
+    def __init__(
+        self, pieces: AsyncGenerator[bytes, None], headers: Mapping[str, str], size_bytes: int | None = None
+    ) -> None:
+        super().__init__(headers={**headers, **PRIVATE})
+        self._pieces = pieces
+        self.content_length = size_bytes
+
+    def written_s(self, at_least_s: float) -> float:
+        """Return the write timeout in seconds."""
+        return STREAM_S_MAX
+
+    async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
+        """Send the pieces, unless they have already been sent."""
+        if self.prepared:
+            return None
+        async with aclosing(self._pieces) as pieces:
+            writer = await super().prepare(request)
+            if request.method == hdrs.METH_HEAD:
+                return writer
+            try:
+                async for piece in pieces:
+                    async with asyncio.timeout(IDLE_S):
+                        await self.write(piece)
+            except Refused as refusal:
+                abort_transport(request.transport)
+                raise ConnectionResetError(refusal.code) from None
+        return writer
 
 
 class FileDownload(web.StreamResponse):

@@ -25,7 +25,7 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import standing_of
 from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, HeaderFields, SignedHeader
 from consilium.client.crypto.record_streams import (
-    BEGINNING_BYTES,
+    PREVIEW_BYTES,
     Evidence,
     ResumableDecryptor,
     seal_pieces,
@@ -37,6 +37,7 @@ from consilium.client.custody import institutions, resharing, routing
 from consilium.client.custody.encrypted_files import Note, Sealer, StagedFile, envelope_bytes, fingerprint
 from consilium.client.custody.partial_files import PartFile, part_bytes
 from consilium.client.custody.quorum_request import ConcurrentRequests
+from consilium.client.custody.record_keys import RecordKey
 from consilium.client.documents import part2_notice
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Asked, release_digest
@@ -100,6 +101,14 @@ class SentFile:
     envelope: bytes
     transaction: bytes
     height: int
+
+
+class ReleasedKey(NamedTuple):
+    """A record's key, with the reader's signature and the custodians that serve its envelope."""
+
+    key: RecordKey
+    signature: bytes
+    custodians: list[RpcClient]
 
 
 class _Source(NamedTuple):
@@ -359,6 +368,51 @@ async def fetch(
     Raises:
         Refused: as `access.fetch`, `cli.no_room` before the download, `cli.unwritable`, `rpc.*`.
     """
+    released = await release(session, asked, custodians, record)
+    decryptor = await asyncio.to_thread(released.key.decryptor)
+    with await asyncio.to_thread(PartFile, target) as part_file:
+        await asyncio.to_thread(part_file.resume, decryptor)
+        download = _Download(asked, record, released.signature, released.custodians, progress)
+        is_resumed = part_file.size > 0
+        try:
+            await download.run(decryptor, part_file)
+        except Refused as refusal:
+            if refusal.code not in ("sealing.damaged", "sealing.wrong_anchor"):
+                raise
+            await asyncio.to_thread(part_file.clear)
+            if not is_resumed:
+                raise
+            # The partial file may have belonged to another record, so download from the start.
+            await download.run(await asyncio.to_thread(released.key.decryptor), part_file)
+        await asyncio.to_thread(part_file.finish)
+        writing_basis = await CertifiedState(session.rpc).judge(partial(standing_of, record_id=record))
+        return ReadFile(
+            record,
+            target,
+            part_file.size,
+            part_file.sha256,
+            decryptor.header,
+            writing_basis,
+            decryptor.evidence,
+        )
+
+
+async def release(
+    session: Session, asked: Asked, custodians: Sequence[RpcClient], record: bytes
+) -> ReleasedKey:
+    """Obtain the key and the header of a record that a decision allows, without downloading its content.
+
+    Args:
+        asked: The access decision from `access.request`.
+        custodians: The custodians to ask, or none for all institutions.
+        record: The record's id.
+
+    Returns:
+        The key, and the custodians from which the envelope can be downloaded.
+
+    Raises:
+        Refused: as `access.fetch`.
+    """
     record_entry = await session.state(records.RECORDS, record)
     if record_entry is None or reading.verdict_of(asked, record, record_entry) is None:
         raise Refused("access.not_allowed", f"the access decision does not cover record {record.hex()}")
@@ -369,8 +423,8 @@ async def fetch(
     signing_key = await request_key(session)
     signature = signing_key.sign(release_digest(session.chain_id, asked.transaction, 0))
 
-    def open_decryptor(sources: Sequence[_Source]) -> ResumableDecryptor:
-        """Start decrypting with the first valid envelope, because a custodian may send a wrong one."""
+    def open_key(sources: Sequence[_Source]) -> RecordKey:
+        """Recover the key of the first valid envelope, because a custodian may send a wrong one."""
         error_to_raise = Refused("sealing.too_few_partials", f"record {record.hex()}")
         for source in sources:
             try:
@@ -378,7 +432,7 @@ async def fetch(
                 data_key, _ = data_key_with_partials(
                     head, context, key, [responder.partial for responder in sources]
                 )
-                return ResumableDecryptor(source.beginning, context, record_entry.anchor, data_key)
+                return RecordKey.of(context, record_entry, data_key, source.beginning)
             except Refused as refusal:
                 error_to_raise = refusal
         raise error_to_raise
@@ -402,10 +456,10 @@ async def fetch(
                 record,
                 signature,
                 key.threshold,
-                open_decryptor,
+                open_key,
                 further_custodians,
             )
-            decryptor = await asyncio.to_thread(open_decryptor, sources)
+            record_key = await asyncio.to_thread(open_key, sources)
             break
         except Refused as refusal:
             is_new = reading.lacks_copy(refusal, refusals) and reading.is_being_copied(asked, [record_entry])
@@ -415,33 +469,10 @@ async def fetch(
             if not (is_new or is_reshared) or not await attempts.pause():
                 raise
             key = await reading.compartment_key(session, record_entry.compartment, record_entry.epoch)
-    await reading.check_author(session, decryptor.header.key, record_entry.author)
-    with await asyncio.to_thread(PartFile, target) as part_file:
-        await asyncio.to_thread(part_file.resume, decryptor)
-        download_sources = [*(source.custodian for source in sources), *pending_custodians]
-        download = _Download(asked, record, signature, download_sources, progress)
-        is_resumed = part_file.size > 0
-        try:
-            await download.run(decryptor, part_file)
-        except Refused as refusal:
-            if refusal.code not in ("sealing.damaged", "sealing.wrong_anchor"):
-                raise
-            await asyncio.to_thread(part_file.clear)
-            if not is_resumed:
-                raise
-            # The partial file may have belonged to another record, so download from the start.
-            await download.run(await asyncio.to_thread(open_decryptor, sources), part_file)
-        await asyncio.to_thread(part_file.finish)
-        writing_basis = await CertifiedState(session.rpc).judge(partial(standing_of, record_id=record))
-        return ReadFile(
-            record,
-            target,
-            part_file.size,
-            part_file.sha256,
-            decryptor.header,
-            writing_basis,
-            decryptor.evidence,
-        )
+    await reading.check_author(session, record_key.header.key, record_entry.author)
+    return ReleasedKey(
+        record_key, signature, [*(source.custodian for source in sources), *pending_custodians]
+    )
 
 
 async def _find_sources(
@@ -493,17 +524,17 @@ async def _fetch_source(
 ) -> _Source:
     """Fetch a custodian's partial decryption and the start of the envelope. Raises Refused if it releases nothing."""
     async with open_record(
-        custodian, access_request.transaction, record_id, signature, end=BEGINNING_BYTES
+        custodian, access_request.transaction, record_id, signature, end=PREVIEW_BYTES
     ) as record_stream:
-        release = open_release(
+        released_partials = open_release(
             record_stream.sealed_partials, access_request.ephemeral, access_request.transaction
         )
-        if [record_partial.record for record_partial in release.partials] != [record_id]:
+        if [record_partial.record for record_partial in released_partials.partials] != [record_id]:
             raise Refused(
                 "sealing.wrong_request", "a custodian responded with a different record than requested"
             )
         beginning = b"".join([piece async for piece in record_stream.pieces])
-    return _Source(custodian, release.partials[0].partial, beginning[:BEGINNING_BYTES])
+    return _Source(custodian, released_partials.partials[0].partial, beginning[:PREVIEW_BYTES])
 
 
 class _Download(NamedTuple):

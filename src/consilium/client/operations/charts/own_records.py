@@ -109,6 +109,27 @@ async def read_own(
     return fetched_records
 
 
+async def data_keys_of(
+    session: Session, purpose: str, patient: bytes, record_ids: Sequence[bytes]
+) -> dict[bytes, bytes]:
+    """Log a read of the institution's own records, and return their keys without their content.
+
+    Args:
+        session: The practitioner's session, with the node's token.
+        purpose: The purpose of use code.
+        patient: The patient's id.
+        record_ids: The records to read.
+
+    Returns:
+        The data key of each record.
+
+    Raises:
+        Refused: as `read_own`.
+    """
+    employer = (await session.identity_of(session.identity)).sponsor or session.identity
+    return await _Reader(session, purpose, patient, employer).data_keys(record_ids)
+
+
 async def readings_of(session: Session, node: RpcClient | None = None) -> list[Reading]:
     """Return the connected institution's log of reads of its own records about the session's patient, oldest first.
 
@@ -186,6 +207,14 @@ class _Reader:
             finally:
                 decrypting.cancel()
         return [self._outcomes[record_id] for record_id in record_ids]
+
+    async def data_keys(self, record_ids: Sequence[bytes]) -> dict[bytes, bytes]:
+        keys: list[bytes] = []
+        for start in range(0, len(record_ids), RECORDS_MAX):
+            request, ephemeral_key = self._signed_request(record_ids[start : start + RECORDS_MAX])
+            encrypted_keys = await rpc.open_readings(self._session.rpc, request)
+            keys += _data_keys(encrypted_keys, ephemeral_key, len(request.records))
+        return dict(zip(record_ids, keys, strict=True))
 
     async def _fetch_next(self, batches: deque[Sequence[bytes]]) -> list[_EncryptedRecord]:
         """Fetch the first batch, and put back those of its records that need another request."""

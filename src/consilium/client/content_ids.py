@@ -1,0 +1,53 @@
+"""Recognise the records that charts do not list, from their ids alone.
+
+A *content record* holds bytes that another record describes, such as a study's images. A *listing* holds a large
+resource without its attachments' data. The last six bytes of their ids are a checksum of the others, so a chart skips
+them without asking a custodian. `web/client/content-ids.ts` is this module's twin.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import secrets
+from typing import Final
+
+CONTENT_URN: Final = "urn:consilium:content:"
+"""A record names its content records with this prefix and their ids in hexadecimal. They are erased with it."""
+
+_RANDOM_BYTES: Final = 10
+_CHECKSUM_BYTES: Final = 6
+_CONTENT: Final = b"consilium/content-id/1"
+_LISTING: Final = b"consilium/listing-id/1"
+_NAMED_CONTENT: Final = re.compile(CONTENT_URN.encode() + b"([0-9a-f]{32})")
+
+
+def new_content_id() -> bytes:
+    """Generate the id of a content record."""
+    return _with_checksum(_CONTENT, secrets.token_bytes(_RANDOM_BYTES))
+
+
+def is_content(record_id: bytes) -> bool:
+    """Return whether an id is that of a content record."""
+    return record_id == _with_checksum(_CONTENT, record_id)
+
+
+def content_ids_in(payload: bytes) -> list[bytes]:
+    """Return the content records that a record names."""
+    record_ids = (bytes.fromhex(hex_id.decode()) for hex_id in _NAMED_CONTENT.findall(payload))
+    return [record_id for record_id in dict.fromkeys(record_ids) if is_content(record_id)]
+
+
+def listing_id(record_id: bytes) -> bytes:
+    """Return the id that a record's listing has, if there is one."""
+    return _with_checksum(_LISTING, record_id)
+
+
+def is_listing(record_id: bytes) -> bool:
+    """Return whether an id is that of a listing."""
+    return record_id == listing_id(record_id)
+
+
+def _with_checksum(tag: bytes, record_id: bytes) -> bytes:
+    prefix = record_id[:_RANDOM_BYTES]
+    return prefix + hashlib.sha256(tag + prefix).digest()[:_CHECKSUM_BYTES]
