@@ -51,6 +51,21 @@ export class Fhir {
     if (!answer.ok) throw refusal(answer, found);
     return { resource: found, location: answer.headers.get("Location"), status: answer.status };
   }
+
+  /**
+   * Returns the response to a GET request without reading its body. An error status throws, unless the caller expects it.
+   * @param {string} address @param {Record<string, string>} headers @param {AbortSignal} signal @param {number[]} [expectedStatuses]
+   */
+  async open(address, headers, signal, expectedStatuses = []) {
+    const timeout = new AbortController();
+    const options = { headers: { Authorization: `Bearer ${await this.#token()}`, ...headers }, signal: AbortSignal.any([signal, timeout.signal]) };
+    const timer = setTimeout(() => timeout.abort(), WAIT_MS);
+    const response = await fetch(address, options).catch(() => {
+      throw new Refused(timeout.signal.aborted ? "rpc.timeout" : "rpc.unreachable", this.base);
+    }).finally(() => clearTimeout(timer));
+    if (!response.ok && !expectedStatuses.includes(response.status)) throw refusal(response, read(await response.text(), JSON.parse));
+    return response;
+  }
 }
 
 function read(text, parse) {

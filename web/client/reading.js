@@ -222,8 +222,8 @@ async function opened(known, asked, record, answers) {
  * @param {import("./session.js").Session} session @param {string} record @param {string} [purpose]
  * @returns {Promise<{header: any, author: string, bytes: number, evidence: any, pieces: AsyncGenerator<Uint8Array>}>}
  */
-export async function stream(session, record, purpose = "PATRQT") {
-  const asked = await request(session, { records: [record] }, purpose);
+export async function stream(session, record, purpose = "PATRQT", asked = /** @type {any} */ (null)) {
+  asked ??= await request(session, { records: [record] }, purpose);
   const known = new Known(session);
   const entry = await known.record(asked, record);
   const signature = releaseSignature(session, asked);

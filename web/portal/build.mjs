@@ -12,6 +12,7 @@ import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import { applicationsIn } from "./applications.mjs";
 import { bundlesFor } from "./bundles.mjs";
+import { withBundledCodecs } from "./dicom-codecs.ts";
 import { withoutIconLibraries } from "./icon-libraries.mjs";
 
 const here = import.meta.dirname;
@@ -23,7 +24,8 @@ const { plugin, workers: theirs } = await applicationsIn(resolve(process.argv[3]
   process.exit(1);
 });
 const common = { bundle: true, format: "esm", minify: true, target: "es2024", charset: "utf8", legalComments: "none",
-  logLevel: "warning", absWorkingDir: here, plugins: [plugin, withoutIconLibraries], loader: { ".pfb": "binary", ".wasm": "binary" },
+  logLevel: "warning", absWorkingDir: here, plugins: [plugin, withoutIconLibraries, withBundledCodecs((path) => readFile(path, "utf8"))],
+  loader: { ".pfb": "binary", ".wasm": "binary" },
   alias: { "consilium-web": join(here, "..") }, nodePaths: [join(here, "..", "node_modules")], external: ["crypto", "fs", "path", "module", "url", "node:*"] };
 const own = (await readdir(join(here, "workers"))).sort().map((name) => `workers/${name}`);
 const workers = [...own.map((file) => ({ in: join(here, file), out: file.slice(0, -3) })), ...theirs];

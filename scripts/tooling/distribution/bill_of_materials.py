@@ -201,7 +201,8 @@ def cyclonedx(version: str, commit: str, components: Sequence[Component]) -> dic
 def notice(version: str, components: Sequence[Component]) -> str:
     """Return a list of the components with their licences, followed by the licences' texts."""
     lines = [
-        f"Consilium {version} is licensed under Apache-2.0. It uses the following packages, unmodified.",
+        f"Consilium {version} is licensed under Apache-2.0. It uses the following packages.",
+        "The build replaces Web Awesome's icon libraries and the way in which dcmjs-imaging loads its decoders.",
         "The wheels contain the npm packages and the crates. The image also contains the Python packages.",
         "psycopg is licensed under the LGPL. It is a separate package in /opt/consilium, which you may replace.",
         "",

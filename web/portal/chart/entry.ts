@@ -1,6 +1,7 @@
 // Expandable lines. `<cs-entry>` shows one record, and `<cs-item>` shows all records about one medication, allergy or problem.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { reportsOf } from "../../clinical/imaging.ts";
 import { listedEntries, stringifyFhir } from "../../clinical/index.ts";
 import { t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
@@ -11,6 +12,7 @@ import "../records/withhold.ts";
 import type { ChartContext, PortalEntry, PortalItem } from "./context.ts";
 import { attachments } from "./attachments.ts";
 import { entryFacts, entryHeading, itemHeading, resultTable, sourceText, type Markup } from "./lines.ts";
+import { studyButtons } from "./studies.ts";
 
 /** A line that renders its details only while it is expanded, because a chart has thousands of lines. */
 class Expandable extends Part {
@@ -100,6 +102,15 @@ function related(context: ChartContext, entry: PortalEntry): Markup {
     <ul class="lines">${others.map((other) => entryLine(context, other))}</ul>`;
 }
 
+/** Renders the reports of an imaging study in full, so that they can be read beside its images. */
+function studyReports(context: ChartContext, entry: PortalEntry): unknown {
+  if (entry.type !== "ImagingStudy") return nothing;
+  const reports = reportsOf(context.chart, entry);
+  if (!reports.length) return html`<p class="soft">${t("chart.noReport")}</p>`;
+  return html`<ul class="lines">${reports.map((report) => html`<li><div class="heading">${entryHeading(context, report)}</div>
+    ${resultTable(report)}${attachments(context, report)}${entryFacts(report)}</li>`)}</ul>`;
+}
+
 /** Renders the details of a record. Its FHIR source comes last, and is expanded only if the description is incomplete. */
 export function entryDetails(context: ChartContext, entry: PortalEntry, withResults: boolean): TemplateResult {
   const { isFhir, link } = entry.record;
@@ -107,7 +118,8 @@ export function entryDetails(context: ChartContext, entry: PortalEntry, withResu
   const isForStaff = source.reader === "clinician" && !source.rolePurpose && !link && !entry.voided;
   const isEditable = isForStaff && entry.source === source.shift.institution;
   const mayBeMisfiled = isForStaff && entry.type !== "Patient" && !entry.record.isPatientSupplied;
-  return html`${withResults ? resultTable(entry) : nothing}${attachments(context, entry)}${entryFacts(entry)}${related(context, entry)}
+  return html`${withResults ? resultTable(entry) : nothing}${studyButtons(context, entry)}${studyReports(context, entry)}
+    ${attachments(context, entry)}${entryFacts(entry)}${related(context, entry)}
     ${isFhir ? html`<cs-source .entry=${entry}></cs-source>` : nothing}
     ${isEditable ? html`<p class="erase"><a href="#/correct/${source.patient}/${entry.recordId}">${t("chart.edit")}</a></p>` : nothing}
     ${mayBeMisfiled ? html`<p class="erase"><a href="#/move/${source.patient}/${entry.recordId}">${t("chart.move")}</a></p>` : nothing}

@@ -35,9 +35,10 @@ const ofCategory = ({ chart }: ChartContext, category: Category): PortalEntry[] 
 const optionalCard = (context: ChartContext, key: string, entries: PortalEntry[]): Markup =>
   (entries.length ? card(context, key, entryList(context, entries)) : nothing);
 
-/** Returns documents, and reports that have a file. A day's readings are listed with the results. */
+/** Returns documents, imaging studies, and reports that have a file. A day's readings are listed with the results. */
 const documents = ({ chart }: ChartContext): PortalEntry[] =>
-  chart.entries.filter((entry) => !entry.nested && (entry.category === "documents" || (entry.attachments.length && entry.category !== "vitals")));
+  chart.entries.filter((entry) => !entry.nested
+    && (entry.category === "documents" || entry.type === "ImagingStudy" || (entry.attachments.length && entry.category !== "vitals")));
 
 const completeList = (context: ChartContext, kind: Category, entries: PortalEntry[], hasDays = false): TemplateResult =>
   html`${entryList(context, entries, hasDays)}${availability(context, kind, !entries.length)}`;

@@ -91,6 +91,8 @@ export default {
   "chart.recorded": "ohne Datum, hinzugefügt am",
   "chart.stored": "Hinzugefügt",
   "chart.during": "Bei diesem Besuch erfasst",
+  "chart.images": "Bilder anzeigen",
+  "chart.noReport": "Kein Befund, den Sie lesen können, nennt diese Untersuchung.",
   "chart.members": "Einzelheiten zu jedem Ergebnis",
   "chart.fhir": "Originaleintrag (FHIR)",
   "chart.fhir.save": "Original speichern",

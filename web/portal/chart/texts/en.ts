@@ -91,6 +91,8 @@ export default {
   "chart.recorded": "undated, added",
   "chart.stored": "Added",
   "chart.during": "Recorded during this visit",
+  "chart.images": "Show the images",
+  "chart.noReport": "No report that you can read names this study.",
   "chart.members": "Details of each result",
   "chart.fhir": "Original record (FHIR)",
   "chart.fhir.save": "Save the original",

@@ -1,0 +1,16 @@
+export default {
+  "imaging.notDiagnostic": "Diese Ansicht ist nicht zur Befundung geeignet.",
+  "imaging.series": "Serie",
+  "imaging.image": "Bild",
+  "imaging.position": "Bild {number} von {total}",
+  "imaging.window": "Kontrast",
+  "imaging.window.recorded": "Wie aufgenommen",
+  "imaging.window.tissue": "Weichteile",
+  "imaging.window.lung": "Lunge",
+  "imaging.window.bone": "Knochen",
+  "imaging.window.brain": "Gehirn",
+  "imaging.undisplayable": "Dieses Bild lässt sich hier nicht anzeigen. Der Download enthält es.",
+  "imaging.noImages": "Diese Serie hat keine Bilder. Der Download enthält ihre Dateien.",
+  "imaging.download": "Untersuchung herunterladen (DICOM)",
+  "imaging.ownViewer": "Im Viewer Ihrer Einrichtung öffnen",
+};

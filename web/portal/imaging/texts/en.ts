@@ -1,0 +1,16 @@
+export default {
+  "imaging.notDiagnostic": "This view is not for diagnosis.",
+  "imaging.series": "Series",
+  "imaging.image": "Image",
+  "imaging.position": "Image {number} of {total}",
+  "imaging.window": "Contrast",
+  "imaging.window.recorded": "As recorded",
+  "imaging.window.tissue": "Soft tissue",
+  "imaging.window.lung": "Lung",
+  "imaging.window.bone": "Bone",
+  "imaging.window.brain": "Brain",
+  "imaging.undisplayable": "This image cannot be shown here. The download includes it.",
+  "imaging.noImages": "This series has no images. The download includes its files.",
+  "imaging.download": "Download the study (DICOM)",
+  "imaging.ownViewer": "Open in your institution's viewer",
+};
