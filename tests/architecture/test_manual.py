@@ -7,7 +7,7 @@ import pytest
 import typer.main
 
 from consilium.cli.main import app
-from tests.architecture.docs_fixtures import CODE, code_blocks
+from tests.architecture.docs_fixtures import CODE, code_blocks, project_files
 from tests.architecture.rules import PROJECT
 from tests.support.tables import for_each
 
@@ -101,6 +101,13 @@ def test_the_check_finds_unknown_commands_and_options(text, expected):
 def test_the_hand_written_pages_stay_within_their_word_budget(pages, words_max):
     word_count = sum(len(hand_written_text(page).split()) for page in pages)
     assert 0 < word_count <= words_max, "Remove a topic to make room. Do not compress the sentences."
+
+
+@pytest.mark.integration
+def test_all_markdown_in_the_repository_stays_within_its_word_budget():
+    pages = [path for path in project_files() if path.suffix == ".md"]
+    word_count = sum(len(hand_written_text(page).split()) for page in pages)
+    assert 0 < word_count <= 160_000, "Remove a topic to make room. Do not compress the sentences."
 
 
 def test_the_readme_begins_with_the_two_commands_that_need_no_installation():

@@ -63,7 +63,7 @@ def main() -> int:
     )
     parser.parse_args()
     if missing := missing_requirements():
-        parser.error(f"the deployment needs {', '.join(missing)}. See docs/internals/testing.md.")
+        parser.error(f"the deployment needs {', '.join(missing)}. See CONTRIBUTING.md.")
     os.umask(0o022)  # The services' user must be able to read the installed releases.
     releases.install_old_release()
     releases.install_checkout()
