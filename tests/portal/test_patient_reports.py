@@ -108,6 +108,16 @@ async def pause_warfarin(demo):
     await filing.file(demo.network.database(FAMILY_DOCTOR.site), "prescription", statement)
 
 
+async def record_diagnoses(demo, *names):
+    for name in names:
+        condition = {
+            "resourceType": "Condition",
+            "subject": {"reference": f"Patient/{demo.network.patients[0].account.hex()}"},
+            "code": {"text": name},
+        }
+        await demo.network.request(FAMILY_DOCTOR.name, "POST", "/fhir/Condition", condition)
+
+
 async def test_reports_reach_the_doctor_and_the_pharmacist(portal_is_built, visitor, tmp_path):
     async with journey_network(tmp_path) as demo:
         patient, doctor, pharmacist = visitor, await visitor.somebody_else(), await visitor.somebody_else()
@@ -131,6 +141,7 @@ async def test_reports_reach_the_doctor_and_the_pharmacist(portal_is_built, visi
         await chart.get_by_role("button", name="Confirm: penicillin").wait_for()
         await expect(chart.locator("cs-chart")).not_to_contain_text(SENSITIVE_NAMES)
         await check_alerts_and_prescribe(doctor)
+        await record_diagnoses(demo, "Allergy to warfarin", "Allergic rhinitis")
         await pause_warfarin(demo)
         await confirm_allergy(chart, "penicillin")
 
@@ -147,12 +158,15 @@ async def test_reports_reach_the_doctor_and_the_pharmacist(portal_is_built, visi
         for region, expected_text in (
             ("Alerts", "A prescriber paused this medicine"),
             ("Alerts", "Critical Interaction"),
+            ("Alerts", "Allergy to warfarin"),
+            ("Allergies", "Allergy to warfarin"),
             ("Allergies", "penicillin"),
             ("Current medicines", "ibuprofen"),
         ):
             await expect(counter.get_by_role("region", name=region)).to_contain_text(expected_text)
         await expect(counter.locator("cs-filling")).to_contain_text("The patient sent these lists on")
         await expect(counter.locator("cs-filling")).not_to_contain_text(SENSITIVE_NAMES)
+        await expect(counter.locator("cs-filling")).not_to_contain_text("rhinitis")
         await pharmacist.look("shared-lists")
 
         session, hospital = (

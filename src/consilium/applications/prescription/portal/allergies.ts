@@ -5,8 +5,8 @@ import { t } from "consilium-web/portal/parts/language.js";
 
 const describe = ({ title, value, warnings }: ListItem): string => [title, value, ...warnings.map((warning) => warning.text)].filter(Boolean).join(" · ");
 
-/** Lists the current and the unconfirmed allergies. A statement such as "No known allergy" appears only if there are none. */
-export function allergyLines({ current, unconfirmed, negated }: ReconciledList): string[] {
-  const lines = [...current.map(describe), ...unconfirmed.map((item) => t("fill.allergies.unconfirmed", { allergy: describe(item) }))];
+/** Lists the current, diagnosed and unconfirmed allergies. A statement such as "No known allergy" appears only if there are none. */
+export function allergyLines({ current, unconfirmed, negated }: ReconciledList, diagnoses: string[]): string[] {
+  const lines = [...current.map(describe), ...diagnoses, ...unconfirmed.map((item) => t("fill.allergies.unconfirmed", { allergy: describe(item) }))];
   return lines.length ? lines : negated.map(describe);
 }

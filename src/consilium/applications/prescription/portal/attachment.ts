@@ -5,6 +5,7 @@ import { conceptFinder } from "consilium-web/portal/chart/concepts.ts";
 import { contextOf, isSensitive, type PortalItem, type PortalRecord } from "consilium-web/portal/chart/context.ts";
 import type { ChartSource } from "consilium-web/portal/records/source.ts";
 import { allergyLines } from "./allergies.ts";
+import { hasDrugAllergyCode, isAllergyDiagnosis } from "./allergy-diagnoses.ts";
 import { chartIdentifier, type Medicine, recordOf } from "./medications.ts";
 import { type SharedItem, type SharedLists, withinLimits } from "./shared-lists.ts";
 import { type Stop, stopOf } from "./stops.ts";
@@ -25,7 +26,7 @@ function isOrdinary(medicine: Medicine, source: ChartSource): boolean {
 
 function listsOf(source: ChartSource, prescribed: PortalRecord | null, otherPrescriptions: PortalRecord[], isIncomplete: boolean): SharedLists {
   const records = [...source.records.filter((record) => !isSensitive(record)), ...otherPrescriptions, ...(prescribed ? [prescribed] : [])];
-  const { allergies, medications } = contextOf(source, records, true).chart;
+  const { allergies, medications, problems } = contextOf(source, records, true).chart;
   const conceptOf = conceptFinder(records);
   const shared = ({ title, medication, entry: { record } }: PortalItem): SharedItem => ({
     name: title,
@@ -37,12 +38,22 @@ function listsOf(source: ChartSource, prescribed: PortalRecord | null, otherPres
     const categories = codes(item.entry.record.resource.category);
     return { ...shared(item), ...(categories.length && categories.every((name) => ["food", "environment"].includes(name)) && { is_not_drug: true }) };
   });
+  const diagnosedAllergens = [...problems.current, ...problems.unconfirmed, ...problems.past].flatMap((item) => {
+    const allergen = shared(item);
+    const isDenied = item.entry.negated || codes(item.entry.record.resource.verificationStatus).includes("refuted");
+    // The pharmacy still checks a name in which it finds a drug, whatever `is_not_drug` says.
+    return !isDenied && isAllergyDiagnosis(item.title, allergen.codes ?? [], problems.past.includes(item))
+      ? [{ ...allergen, is_not_drug: !hasDrugAllergyCode(allergen.codes ?? []) }] : [];
+  });
   const possiblyTaken = medications.unconfirmed.filter(({ entry }) => !entry.negated && !["stopped", "cancelled"].includes(entry.status?.code ?? ""));
   const medicines = [...medications.current, ...possiblyTaken].filter(({ entries }) => entries.some(({ record }) => record !== prescribed)).map((item) => ({
     ...shared(item), details: [item.value, ...item.warnings.map((warning) => warning.text)].filter(Boolean).join(" · "),
     ...(hasRecord(item, prescribed) && { is_prescribed: true }),
   }));
-  return withinLimits({ allergies: allergyLines(allergies), chart: { allergens, medicines, is_incomplete: isIncomplete } });
+  return withinLimits({
+    allergies: allergyLines(allergies, diagnosedAllergens.map(({ name }) => name)),
+    chart: { allergens: [...allergens, ...diagnosedAllergens], medicines, is_incomplete: isIncomplete },
+  });
 }
 
 /** Describes a loaded chart for the pharmacy that gets `ordered`. `isIncomplete` means that some of the `prescriptions` may be missing. */
