@@ -12,7 +12,7 @@ from __future__ import annotations
 from array import array
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from consilium.ingest.readers import reference_names
@@ -27,6 +27,7 @@ from consilium.ingest.readers.resource_checks import (
 from consilium.ingest.readers.shared_resources import SharedResource, assign_shared, is_patient_specific
 from consilium.ingest.readers.spool import Spool, SpooledResource
 from consilium.ingest.validation.problems import Problem, Problems, shown
+from consilium.ingest.validation.reserved_records import COPY_REMARK, RESERVED_REASON, as_copy
 from consilium.ledger.errors import Refused
 
 RESOURCES_MAX: Final = 4_000_000
@@ -117,6 +118,13 @@ class Assembly:
                 "bundle.oversized", f"more than {RESOURCES_MAX} resources: import them in several runs"
             )
         validated = check(resource)
+        if reserved_faults := [fault for fault in validated.faults if fault.reason == RESERVED_REASON]:
+            # Without its decisions, an exported chart would lack a changed dosage and any sign of a stop.
+            resource = replace(resource, raw=as_copy(resource.raw), value=None, checked=None)
+            validated = check(resource)
+            validated.remarks += [
+                validated.problem(fault.code, fault.path, COPY_REMARK) for fault in reserved_faults
+            ]
         if validated.remarks:
             self.grouping.remarks.add(*validated.remarks)
         resource_names = _names(validated)

@@ -14,6 +14,17 @@ RESERVED_REASON: Final = (
     "is the mark of a medication decision or review, which only a prescriber can write, "
     "in the portal or through /apps/prescription/decisions"
 )
+COPY_REMARK: Final = (
+    "marks a copy of a prescriber's decision or review, which is imported as an ordinary record and ends no medicine: "
+    "ask a prescriber to review the medication list"
+)
+
+
+def as_copy(raw: bytes) -> bytes:
+    """Rename the marks in a resource's JSON, so that readers take it for an ordinary statement or list."""
+    for url in (DECISION, REVIEW):
+        raw = raw.replace(f'"{url}"'.encode(), f'"{url}-copy"'.encode())
+    return raw
 
 
 def is_reserved(resource: Mapping[str, Any]) -> bool:

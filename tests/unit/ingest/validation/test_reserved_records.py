@@ -1,15 +1,18 @@
 """No file and no sending system can supply a prescriber's decision or review."""
 
 import json
+from contextlib import closing
 
 import pytest
 
 from consilium.formats.clinical.decisions import DECISION, REVIEW
 from consilium.gateway.writes.store import application_client
+from consilium.ingest.readers.charts import Assembly
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
+from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.bundle import parse_bundle
-from consilium.ingest.validation.reserved_records import PRESCRIBERS_SOURCE, RESERVED_REASON
+from consilium.ingest.validation.reserved_records import COPY_REMARK, PRESCRIBERS_SOURCE, RESERVED_REASON
 from consilium.ledger.errors import Refused
 
 STOP = {
@@ -44,3 +47,13 @@ def test_only_a_prescribers_or_a_stored_record_is_accepted(resource):
 
 def test_the_exempt_source_is_the_prescription_application():
     assert application_client("prescription") == PRESCRIBERS_SOURCE
+
+
+def test_a_decision_in_a_file_is_imported_as_an_ordinary_statement():
+    with closing(Spool()) as spool:
+        assembly = Assembly(spool)
+        assembly.add(Resource(json.dumps(STOP).encode(), "line 1", value=STOP))
+        assert not assembly.grouping.left_out
+        assert [remark.reason for remark in assembly.grouping.remarks.listed] == [COPY_REMARK]
+        copied_mark = {"url": f"{DECISION}-copy", "valueCode": "stop"}
+        assert json.loads(spool.get(0).raw) == STOP | {"extension": [copied_mark]}
