@@ -13,9 +13,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts.moving import open_own
 from consilium.client.session import Session
 from consilium.contracts.records import records
+from consilium.contracts.writing import reasons
 from consilium.database.inbox import Item, Kind, Part, add as add_to_inbox
 from consilium.database.member_notices import Notice, finish_unchanged as finish, received, send
 from consilium.ledger.errors import Refused
@@ -30,6 +32,7 @@ __all__ = [
     "Part",
     "add_to_inbox",
     "finish",
+    "has_write_basis",
     "origins_of",
     "read_own",
     "received",
@@ -63,6 +66,14 @@ async def origins_of(session: Session, record_ids: Sequence[bytes]) -> dict[byte
         for (record_id, record), compartment in zip(records_by_id.items(), compartments, strict=True)
         if compartment is not None
     }
+
+
+async def has_write_basis(session: Session, patient: bytes) -> bool:
+    """Return whether a new record of the institution would be confirmed in this chart. Raises Refused `rpc.*`."""
+    reason = await CertifiedState(session.rpc).judge(
+        lambda state: reasons.reason_of(state, session.identity, patient, session.clock_ms)
+    )
+    return reason.kind != reasons.NONE
 
 
 async def read_own(session: Session, record_id: bytes) -> dict[str, Any]:

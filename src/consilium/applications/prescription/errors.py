@@ -166,7 +166,7 @@ NO_EARLIER_ORDER: Final = Refusal(
 )
 BAD_DECISION: Final = Refusal(
     "prescription.bad_decision",
-    "The decision does not fit the medicine's present state, or its dosage is invalid.",
+    "The decision does not fit the medicine's present state, its dosage is invalid, or it would be unconfirmed.",
     "Reload the medication list, and correct what the message names.",
 )
 UNKNOWN_DRAFT: Final = Refusal(

@@ -190,8 +190,13 @@ def interaction_card(
 
 
 def is_replaced_by(medication: Medication, order: Resource) -> bool:
-    """Return whether a draft order copies or replaces a record's order, or one of its refills."""
+    """Return whether a draft order copies or replaces a record's order, or one of its refills.
+
+    The check of a change or a resumption may name the record itself, which need not be an order.
+    """
     prior_prescription = next(iter(values.parts(order.get("priorPrescription"))), {})
+    if medication.record and medication.record.reference == prior_prescription.get("reference"):
+        return True
     references = (prior_prescription.get("reference"), f"MedicationRequest/{order.get('id') or ''}")
     identifiers = {*identifiers_of(order), *identifiers_of(prior_prescription)}
     return any(

@@ -101,7 +101,7 @@ def test_an_allergy_check_gives_an_alert_no_alert_or_not_checked(allergen, medic
         ("Doxycycline", "Vibramycin 100 mg"),
         ("Aspirin", "atc|B01AC30|DuoPlavin"),
         ("Metformin", "atc|A10BD08|Eucreas"),
-        ("Ciprofloxacin", "atc|S01AE03|Ciloxan"),
+        ("Ciprofloxacin", "atc|S01AE03|Oftacilox"),
     ],
 )
 def test_a_partly_recognised_product_is_reported_as_not_checked(substance, product):

@@ -151,6 +151,7 @@ async def decide(context: Context, request: Request) -> Response:
     else:
         _require_applicable(case)
         resources = await asyncio.to_thread(_resources, context, case, audiences)
+        await _require_write_basis(context, resources)
 
         def store(transaction: DatabaseTransaction) -> None:
             filing.add(transaction, "prescription", *resources)
@@ -182,9 +183,9 @@ async def review(context: Context, request: Request) -> Response:
     patient = bytes.fromhex(request.value.patient)
     await _chart_for_prescriber(context, patient, allows_dead=False)
     resource = decision_records.review(_prescriber(context), _instant(await _now_ms(context)))
-    await filing.file(
-        context.database, "prescription", resource | _header(context, "review", patient, frozenset())
-    )
+    resource |= _header(context, "review", patient, frozenset())
+    await _require_write_basis(context, [resource])
+    await filing.file(context.database, "prescription", resource)
     return Response(patients=[patient])
 
 
@@ -198,6 +199,19 @@ async def _chart_for_prescriber(context: Context, patient: bytes, *, allows_dead
     if person.has_died and not allows_dead:
         raise RouteError(BAD_DECISION("the patient is recorded as deceased"), 422, field="patient")
     return person
+
+
+async def _require_write_basis(context: Context, resources: Sequence[dict[str, Any]]) -> None:
+    """Refuse records that would be unconfirmed, because every list would ignore them."""
+    for account in sorted(
+        {resource["subject"]["reference"].removeprefix("Patient/") for resource in resources}
+    ):
+        if not await members.has_write_basis(context.session, bytes.fromhex(account)):
+            problem = (
+                f"your institution has no recent treatment or consent for the account {account}, so no medication "
+                "list would change: check the patient in or ask for consent, and then try again"
+            )
+            raise RouteError(BAD_DECISION(problem), 409)
 
 
 def _require_applicable(case: _Case) -> None:
@@ -307,7 +321,9 @@ async def _restrictions(context: Context, case: _Case, person: PersonChart) -> l
     if (action := _ACTIONS.get(case.decision.kind)) is None:
         return []
     names = {record.name for record in case.line.records}
-    codes = {key for record in case.line.records for key in record.keys}
+    # An ATC code would also match another form of the substance, which has a line of its own.
+    keys_of = person.chart.medication_list.decisions.keys
+    codes = {key for record in case.line.records for key in keys_of(record) if "/atc|" not in key}
     line_ids, kept_ids = set[str](), set[str]()
     for record in case.line.records:
         for element in (record.resource, *values.parts(record.resource.get("authorizingPrescription"))):

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,9 +18,11 @@ from playwright.async_api import expect
 from typer.testing import CliRunner
 
 from consilium import sdk
+from consilium.appkit import RouteError
 from consilium.applications.prescription import client
 from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.routes.decisions import _require_write_basis
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.status_text import state_of
@@ -193,6 +197,8 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
     metformin = await town.prescribe(PRACTICE, "Metformin 500 mg")
     await town.encounter(HOSPITAL, "finished", "IMP", start=town.days_ago(5), end=town.days_ago(1))
     await town.write(HOSPITAL, town.order("Amlodipine 5 mg", days_ago=2))
+    potassium = {"code": {"text": "Potassium"}, "valueQuantity": {"value": 6.9, "unit": "mmol/L"}}
+    await town.write(PRACTICE, {"resourceType": "Observation", "status": "final", **potassium})
     supply = {
         "resourceType": "MedicationDispense",
         "status": "completed",
@@ -209,10 +215,16 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
     await press("I work here")
     await page.locator("cs-place").wait_for()
     await visitor.turn_to(f"chart/{town.patient}")
+    decision_form = page.locator("cs-medication-decision")
     for action in ("Pause", "Resume"):
-        await press(f"{action}: Metformin")
+        await press(f"{action}: Ramipril")
+        if action == "Resume":
+            await expect(decision_form).to_contain_text("Ramipril 5 mg with potassium 6.9")
+            await expect(decision_form).not_to_contain_text(re.compile("Duplicate|Resume this medicine"))
+            await decision_form.get_by_label("I will monitor the patient").check()
+            await visitor.take_picture("resume-alert")
         await press(f"{action} this medicine")
-        await page.get_by_text(f"Metformin 500 mg is {action.lower()}d.").wait_for()
+        await page.get_by_text(f"Ramipril 5 mg is {action.lower()}d.").wait_for()
     await page.get_by_role("button", name="Close", exact=True).click()
 
     await press("Review medicines after the discharge")
@@ -225,6 +237,7 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
     await press("Stop this medicine")
     await expect(review.locator("[data-change=stopped]")).to_contain_text("Ramipril 5 mg is stopped.")
     await press("Change: Metformin", review)
+    await expect(review).to_contain_text("No alerts")
     await review.get_by_label("New dosage").fill("One capsule every morning")
     await press("Save the new dosage")
     await expect(review.locator("[data-change=changed]")).to_contain_text("One capsule every morning")
@@ -265,6 +278,7 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
 async def test_decisions_reach_every_prescription_and_only_the_medicines_readers(town: Town) -> None:
     await _pause_resume_and_stop(town)
     await _only_prescribers_decide(town)
+    await _no_unconfirmed_decision(town)
     await _exact_categories(town)
 
 
@@ -315,6 +329,14 @@ async def _only_prescribers_decide(town: Town) -> None:
         await town.body("change", "Metformin", dosage=[{"text": "One tablet with the HIV drugs"}]),
     ):
         assert (await town.doctors[PRACTICE].post(DECISIONS, body)).code == "prescription.bad_decision"
+
+
+async def _no_unconfirmed_decision(town: Town) -> None:
+    # A basis lasts for a year, which a real cluster cannot skip, so the check gets a stranger's account.
+    context = SimpleNamespace(session=town.cluster.session(PRACTICE))
+    resources = [{"subject": {"reference": f"Patient/{account}"}} for account in (town.patient, "ff" * 16)]
+    with pytest.raises(RouteError, match="no recent treatment or consent for the account ffff"):
+        await _require_write_basis(context, resources)
 
 
 async def _exact_categories(town: Town) -> None:

@@ -1,6 +1,7 @@
 // <cs-medication-decision> asks a prescriber why she stops, pauses, resumes or changes a medicine, and shows the effects.
 
 import { html, nothing } from "lit";
+import { conceptFinder } from "consilium-web/portal/chart/concepts.ts";
 import type { PortalEntry, PortalItem } from "consilium-web/portal/chart/context.ts";
 import type { ChartPage } from "consilium-web/portal/chart/extensions.ts";
 import { successCallout } from "consilium-web/portal/parts/callout.ts";
@@ -9,6 +10,8 @@ import { addTexts, listed } from "consilium-web/portal/parts/language.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import de from "../texts/decisions-de.ts";
 import en from "../texts/decisions-en.ts";
+import "./alerts.ts";
+import type { Alerts } from "./alerts.ts";
 import { openRefill, ordersOf, referenceTo } from "./line-orders.ts";
 import { post } from "./requests.ts";
 
@@ -50,6 +53,7 @@ class MedicationDecision extends Part {
   declare item: PortalItem;
   declare kind: DecisionKind;
   #result: { outcome: Outcome; entry: PortalEntry } | null = null;
+  #checkedOrder: object | undefined;
 
   /** The products and dosages among which a change must choose. */
   get #regimens(): PortalEntry[] {
@@ -78,14 +82,27 @@ class MedicationDecision extends Part {
       { name: "reason", label: t("decide.reason"), hint: t("decide.reason.hint"), value: NEUTRAL_REASON, maxLength: TEXT_CHARS_MAX },
       { name: "sensitive", type: "checkbox", label: t("decide.sensitive"), optional: true },
     ];
+    const decisionForm = form({ fields, button: t(`decide.${kind}.submit`), isDestructive: kind === "stop", submit: (values, key) => this.#submit(values, key) });
     return html`<p><b><bdi>${item.title}</bdi></b> <bdi>${item.value}</bdi></p><p>${t(`decide.${kind}.effect`)}</p>
-      ${form({ fields, button: t(`decide.${kind}.submit`), isDestructive: kind === "stop", submit: (values, key) => this.#submit(values, key) })}`;
+      ${kind === "change" || kind === "resume" ? this.#withAlerts(decisionForm) : decisionForm}`;
+  }
+
+  /** A change or a resumption tells the patient to take the medicine, so it is checked like an order. */
+  #withAlerts(decisionForm: unknown): unknown {
+    const { page, item: { entry } } = this;
+    this.#checkedOrder ??= {
+      medicationCodeableConcept: { ...conceptFinder(page.source.records)(entry.record), text: entry.title },
+      dosageInstruction: dosageOf(entry), priorPrescription: { reference: referenceTo(entry) },
+    };
+    return html`<cs-cds-cards .shift=${page.shift} .purpose=${page.source.purpose} .patient=${page.patient} .order=${this.#checkedOrder}
+      .signing=${decisionForm}></cs-cds-cards>`;
   }
 
   async #submit(values: FormValues, key: string): Promise<void> {
     const { page, kind } = this;
     const entry = this.#entry(values);
     const dosage = kind !== "change" ? undefined : values.text("dosage") ? [{ text: values.text("dosage") }] : dosageOf(entry);
+    await this.querySelector<Alerts>("cs-cds-cards")?.recordOverrides();
     const outcome = await sendDecision(page, entry, { kind, dosage, reason: values.text("reason"), is_reason_sensitive: values.checked("sensitive") }, key);
     await page.source.refresh();
     this.#result = { outcome, entry };
