@@ -535,8 +535,8 @@ class Custodian:
         if _is_held_elsewhere(state, record_id, page.custody_by_epoch):
             return True
         verdict = decision.verdicts[verdict_index]
-        if page.only.without_author is not None and is_content(record_id):
-            return True  # Only charts send this filter, and they do not list content records.
+        if verdict.records is None and is_content(record_id):
+            return True  # A reader who opens a file or a study names its content records.
         record, is_erased = records.known_record(state, record_id)
         if record is None or not access.opens(verdict, record, record_id):
             return True

@@ -85,6 +85,7 @@ async def test_documents_are_read_in_the_page(one_node, visitor, tracker) -> Non
         document("Broken scan", "application/pdf", b"%PDF-1.4 and nothing else"),
         document("Slides", "application/vnd.ms-powerpoint", b"\xd0\xcf"),
         linked,
+        document("Large scan", "application/pdf", pdf("Listed first") + b"\n" * 4_000_000),
     )
     large = Payload(pdf("A large file") + b"\n" * 5_000_000, HeaderFields("Binary", "", "application/pdf"))
     await records.import_records(cluster.session(0), cluster.patient.identity, [large])
@@ -139,8 +140,11 @@ async def test_documents_are_read_in_the_page(one_node, visitor, tracker) -> Non
     await visitor.look("documents")
     await (await open_document(page, "Long report")).get_by_text("A nodule of 9 mm.").wait_for()
 
-    await page.locator("[data-section=documents]").get_by_text("could not be loaded").wait_for()
-    await page.get_by_role("button", name="Load the file").click()
+    line = await open_document(page, "Large scan")
+    await line.get_by_text("4 MB").wait_for()
+    await line.get_by_text("Listed first").wait_for()
+    assert await page.get_by_text("could not be loaded").count() == 0
+    await page.get_by_text("5 MB").wait_for()
     await page.locator("[data-section=documents] cs-entry > details:not([open]) > summary").click()
     await page.get_by_text("A large file", exact=True).wait_for()
 

@@ -1,6 +1,7 @@
 // Which records a patient has, by the nodes' word: one that all of them leave out is missing here. What a record says is
 // proved when it is read.
 
+import { isPart } from "./content-ids.ts";
 import { eventsOfAll } from "./events.js";
 
 export const KINDS = ["corrections.corrected", "erasure.carried_out", "records.anchored", "records.completed", "writing.confirmed",
@@ -56,7 +57,7 @@ export function standing(lines, compartments = null) {
   };
   // What is corrected by a record elsewhere is outdated here too.
   const isWithin = ({ compartment, also }) => !compartments || [compartment, ...also].every((one) => one in compartments);
-  const left = [...shown.values()].filter((one) => !isCorrected(one) && isWithin(one));
+  const left = [...shown.values()].filter((one) => !isCorrected(one) && isWithin(one) && !isPart(one.record));
   return [0, 1].flatMap((part) => left.filter((one) => one.part === part)).map((one) => one.record);
 }
 

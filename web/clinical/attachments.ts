@@ -3,6 +3,7 @@
 import { bundled } from "./bundles.ts";
 import { list, object, objects, select, text, type Json } from "./elements.ts";
 import { isContained, typeOf, type Located } from "./references.ts";
+import { attachmentSize, fileFacts } from "./stored-files.ts";
 import type { Context } from "./titles.ts";
 import type { Attachment } from "./types.ts";
 
@@ -23,15 +24,19 @@ function sectionsHtml(parent: Json, depth: number): string {
 const base64 = (content: string) => btoa(Array.from(new TextEncoder().encode(content), (byte) => String.fromCharCode(byte)).join(""));
 
 export function attachmentsOf(context: Context, { record, resource }: Located, isNamed: boolean): Attachment[] {
-  const elements = typeOf(resource) === "Binary" && text(resource.data) ? [resource] : attachmentElements(resource);
+  const elements = typeOf(resource) === "Binary" && (text(resource.data) || fileFacts(resource).source) ? [resource] : attachmentElements(resource);
   const files = elements.map((element): Attachment => {
     const target = context.references.resolve(record, element.url);
     const binary = target && typeOf(target.resource) === "Binary" ? target.resource : {};
     const [data, url] = [text(element.data) || text(binary.data), text(element.url)];
+    const facts = fileFacts(element === resource ? resource : binary);
+    const storedAt = data ? "" : facts.source || (url.startsWith(`Binary/${record.recordId}.`) ? url : "");
     return {
       title: text(element.title),
       contentType: text(element.contentType) || text(binary.contentType),
       ...(data && { data }),
+      ...(storedAt && { storedAt }),
+      ...((storedAt || facts.size) && { size: facts.size ?? attachmentSize(element) }),
       ...(url && { url }),
       ...(target && !isContained(target) && { recordId: target.record.recordId }),
     };

@@ -38,7 +38,7 @@ const SHOWN_ELSEWHERE: Record<string, string[]> = {
   DiagnosticReport: ["result"],
   DocumentReference: ["content"],
   Media: ["content"],
-  Binary: ["data", "contentType"],
+  Binary: ["data", "_data", "contentType"],
 };
 /** Without a name, a record of these types cannot be acted on. */
 const NEEDS_NAME = /^(Medication\w*|AllergyIntolerance|Condition|Immunization|Observation|Flag|DeviceUseStatement)$/;

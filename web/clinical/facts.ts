@@ -134,7 +134,7 @@ export function findExtensions(resource: Json): { modifiers: string[]; hasOthers
       if (key === "modifierExtension") for (const extension of list(value)) modifiers.push(text(object(extension).url) || key);
       else if (key === "implicitRules" && isPresent(value)) modifiers.push(text(value) || key);
       else if (key === "extension") hasOthers = true;
-      else if (key !== "meta" && typeof value === "object" && value) pending.push(value);
+      else if (key !== "meta" && key !== "_data" && typeof value === "object" && value) pending.push(value);
     }
   }
   return { modifiers: distinct(modifiers), hasOthers };

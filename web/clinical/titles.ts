@@ -1,5 +1,6 @@
 // Finds the name of a resource, and the codes by which two records are recognized as being about the same thing.
 
+import { fileFacts } from "./stored-files.ts";
 import { conceptText, nameText, qualified, quantityText, rankNames, ratioText, recordedName, type Formats } from "./datatypes.ts";
 import { codings, distinct, fold, isObject, join, loincCode, object, objects, select, SNOMED, text, type Json } from "./elements.ts";
 import { typeOf, type Located, type References } from "./references.ts";
@@ -88,7 +89,8 @@ function withSubstances(formats: Formats, resource: Json, title: Title): Title {
 function fileTitle({ language }: Formats, resource: Json): Title {
   const [name, mediaType] = [text(resource.id), text(resource.contentType).split(";")[0].trim().toLowerCase()];
   const kind = language.word(FILE_KINDS, mediaType) || language.word(FILE_KINDS, mediaType.split("/")[0]);
-  const title = FILE_NAME.test(name) ? name : kind || (mediaType && qualified(language.kind("Binary"), mediaType));
+  const fileName = [fileFacts(resource).title, name].find((candidate) => FILE_NAME.test(candidate));
+  const title = fileName || kind || (mediaType && qualified(language.kind("Binary"), mediaType));
   return { text: title, concepts: [], element: "" };
 }
 

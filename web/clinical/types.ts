@@ -128,6 +128,9 @@ export interface Attachment {
   contentType: string;
   /** Base64 content, from the attachment itself or from a Binary that it refers to. */
   data?: string;
+  /** Where the chart's source finds content that it has not loaded, and its size in bytes. */
+  storedAt?: string;
+  size?: number;
   /** The recorded URL. A page must not fetch it. */
   url?: string;
   /** The record of the chart that `url` refers to. */

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from itertools import chain
+from itertools import chain, compress
 from typing import Final
 
+from consilium.client.content_ids import listing_id
 from consilium.client.operations.records import corrections, records as recording
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import Cursor
@@ -321,9 +322,17 @@ class ChartJournal:
             if record_state is not None
             and (record_state.bundle, record_state.position) == (bundle_id, position)
         }
-        if bundle_state is None or (bundle_state.count, bundle_state.anchored) != (
-            len(fingerprints),
-            len(anchored_ids),
+        if bundle_state is not None and bundle_state.count > len(
+            fingerprints
+        ):  # Listings follow the records.
+            listing_ids = [listing_id(fingerprint.record) for fingerprint in fingerprints]
+            anchored_ids.update(
+                compress(listing_ids, await self._session.states(records.RECORDS, listing_ids))
+            )
+        if (
+            bundle_state is None
+            or bundle_state.count < len(fingerprints)
+            or bundle_state.anchored != len(anchored_ids)
         ):
             raise Refused("records.id_taken", f"bundle {bundle_id.hex()} was started with different records")
         return anchored_ids

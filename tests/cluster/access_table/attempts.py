@@ -31,7 +31,7 @@ from consilium.database import open_database, staff_reads
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from tests.cluster.access_table import business, notices
-from tests.cluster.access_table.hospital import ASTHMA, HIV_INFECTION, QUESTION, condition
+from tests.cluster.access_table.hospital import ASTHMA, HIV_INFECTION, LARGE_FILE_BYTES, QUESTION, condition
 from tests.cluster.access_table.page import STAFF
 from tests.cluster.application_gateway import LOCAL_POLL
 from tests.unit.formats.decision_support.examples import concept, order
@@ -618,6 +618,21 @@ async def ask_what_was_kept(hospital, actor, patient):
 async def write(hospital, actor, patient):
     diagnosis = condition(ASTHMA, subject=subject(patient), note=[{"text": new_id().hex()}])
     return accepted(await actor.http.post("/fhir/Condition", diagnosis))
+
+
+@attempt("Upload a raw file")
+async def upload(hospital, actor, patient):
+    headers = {"X-Security-Context": f"Patient/{patient.id}"}
+    return accepted(
+        await actor.http.post("/fhir/Binary", new_id(), content_type="video/mp4", headers=headers)
+    )
+
+
+@attempt("Download a large file")
+async def download(hospital, actor, patient):
+    accepted(await actor.http.get(f"/fhir/DocumentReference?patient={patient.id}"))
+    reply = await actor.http.get(f"/fhir/Binary/{patient.records['large file'].hex()}.0")
+    return len(accepted(reply).body) == LARGE_FILE_BYTES
 
 
 async def recent_diagnosis(hospital, actor, patient, code):

@@ -39,6 +39,7 @@ ROLES = {
     "auditor": ("audit.auditor",),
     "unassigned": (),
 }
+LARGE_FILE_BYTES = 3 * 2**20
 ASTHMA, HIV_INFECTION = "snomed|195967001|Asthma", "snomed|86406008|HIV infection"
 QUESTION = "May I swim?"
 REDIRECT = "http://127.0.0.1/app"
@@ -142,6 +143,12 @@ class Hospital:
                 "status": "current",
                 "content": [{"attachment": attachment}],
             }
+        video = {"contentType": "video/mp4", "data": base64.b64encode(bytes(LARGE_FILE_BYTES)).decode()}
+        normal = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}
+        resources["large file"] = resources["ordinary letter"] | {
+            "meta": {"security": [normal]},
+            "content": [{"attachment": video}],
+        }
         url = uuid.uuid4().urn
         person = {"identifier": [number], "name": [{"family": "Table"}], "birthDate": f"{year}-01-01"}
         entries = [{"fullUrl": url, "resource": {"resourceType": "Patient", **person}}]

@@ -62,11 +62,11 @@ class DownloadPage extends Part {
 
   override render(): TemplateResult {
     const source = walletSource(this);
-    const { records, loading, failure, large } = source;
+    const { records, loading, failure } = source;
     const isOwn = source.reader === "patient";
     // A guardian is the only representative who can read records.
     const isGuardian = source.reader === "representative" && records.length > 0;
-    const isEmpty = !loading && !failure && !records.length && !large.length;
+    const isEmpty = !loading && !failure && !records.length;
     // One template holds the export in both cases, so that a change to the chart does not interrupt it.
     return html`${isEmpty ? html`<p>${about(isOwn, "records.none")}</p>` : this.#chartFiles(source, isOwn)}
       ${isOwn || isGuardian ? html`<h2>${t(isOwn ? "export.title" : "export.guardian.title")}</h2>

@@ -4,6 +4,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { listedEntries, stringifyFhir, type ClinicalDate, type Interpretation, type ResultRow, type Warning } from "../../clinical/index.ts";
+import { fileSummary } from "../records/file-size.ts";
 import { t } from "../parts/language.js";
 import { categoryLabel } from "../records/labels.ts";
 import { type ChartContext, isNew, type PortalEntry, type PortalItem } from "./context.ts";
@@ -61,7 +62,7 @@ export function entryHeading(context: ChartContext, entry: PortalEntry): Templat
       ${value ? html`<bdi class="value ${voided ? "voided" : levelClass(interpretation)}">${value}</bdi>` : nothing}
       ${isFlagged || voided ? nothing : flag(interpretation)}${badges(warnings)}${sensitiveBadges([entry])}${newBadge(context, [entry])}</span>
     ${referenceRange ? html`<span class="meta">${t("chart.range")}: <bdi>${referenceRange}</bdi></span>` : nothing}
-    <span class="meta">${typeLabel === title ? nothing : html`${typeLabel} · `}${provenance(context, entry, [entry.source], true)}</span>`;
+    <span class="meta">${typeLabel === title ? nothing : html`${typeLabel} · `}${fileSummary(entry)}${provenance(context, entry, [entry.source], true)}</span>`;
 }
 
 /** Renders the part of a reconciled item that is visible without a click. */

@@ -64,7 +64,7 @@ abstract class PatientPage extends Part {
 
   protected chart(tab: Tab, hasTabs: boolean): TemplateResult {
     const { source, prescriptions } = this;
-    const isEmpty = !source.loading && !source.failure && !source.records.length && !source.large.length && !prescriptions.records.length;
+    const isEmpty = !source.loading && !source.failure && !source.records.length && !prescriptions.records.length;
     const notice = isEmpty && !OWN_PAGES[tab] ? html`<p>${about(this.isOwn, "records.none")}</p>` : nothing;
     const described = ({ detail }: CustomEvent<PortalChart>) => this.isOwn || learnPersonName(this.session, this.patient, detail.banner.name);
     return html`<cs-chart-view .source=${source} tab=${tab} .hasTabs=${hasTabs} .tabs=${RECORD_TABS} .extraRecords=${prescriptions.records}

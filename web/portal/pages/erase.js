@@ -88,9 +88,10 @@ class ErasePage extends Page {
   // An upload is erased with its file, and a health card with the vaccinations that came from it.
   #chosenRecords() {
     const { record } = this.entry;
-    if (!record.isPatientSupplied) return [record.recordId];
-    const { records, large } = walletSource(this);
-    return [...records, ...large].filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
+    const { records } = walletSource(this);
+    const isFile = ({ recordId, resource }) => resource.resourceType === "Binary" && this.entry.attachments.some((file) => file.recordId === recordId);
+    if (!record.isPatientSupplied) return [...new Set([record, ...records.filter(isFile)].map(({ recordId }) => recordId))];
+    return records.filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
   }
 
   /** @param {{records?: string[]}} what @param {"one" | "all"} scope */

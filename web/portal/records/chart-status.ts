@@ -1,13 +1,11 @@
 // <cs-chart-status .source> stands above a chart. It says what the chart lacks and why, and what the reader can do about it.
 
 import { html, nothing } from "lit";
-import { repeat } from "lit/directives/repeat.js";
 import { has, t } from "../parts/language.js";
 import { progressBar } from "../parts/progress.ts";
 import "../parts/refusal.js";
 import "./chart-reason.ts";
 import type { ClinicianSource } from "./clinician-source.ts";
-import "./large-file.ts";
 import { SourceElement } from "./source-element.ts";
 
 /** The institutions are working, but lack the records or their keys. */
@@ -23,8 +21,7 @@ class ChartStatus extends SourceElement {
     return html`
       <div role="status">${this.#progress()}${this.#access()}</div>
       ${source.failure ? this.#failure() : nothing}
-      ${source.reader === "clinician" ? this.#clinician(source as ClinicianSource) : nothing}
-      ${repeat(source.large, (record) => record.recordId, (record) => html`<cs-large-file .source=${source} .record=${record}></cs-large-file>`)}`;
+      ${source.reader === "clinician" ? this.#clinician(source as ClinicianSource) : nothing}`;
   }
 
   #progress() {

@@ -35,7 +35,6 @@ interface OpenedChart {
   releasable: string[];
   /** The ingredients that the institution's drug tables list, by record. */
   ingredients?: Record<string, string[]>;
-  large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
 }
 
 type Resource = SourceRecord["resource"] & {
@@ -115,9 +114,6 @@ export class ClinicianSource extends ChartSource {
       }
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
       this.#mark = status.mark;
-      this.large = status.large.filter(({ record }) => !this.records.some((one) => one.recordId === record)).map((one) => ({
-        recordId: one.record, source: one.author, recordedMs: one.recorded_ms, confirmed: one.confirmed, isPatientSupplied: one.author === this.patient,
-        categories: status.sensitive.includes(one.record) ? ["restricted"] : [] }));
       this.isArriving = status.loading ?? false;
       this.failure = status.incomplete && !status.loading ? new Refused(status.lost ? "gateway.records_missing" : "gateway.unreachable") : null;
     } catch (error) {
@@ -155,8 +151,7 @@ export class ClinicianSource extends ChartSource {
 
   async #fetchRecords(status: OpenedChart, signal: AbortSignal): Promise<void> {
     const sensitive = new Set(status.sensitive);
-    const previous = new Map(this.records.map((record) => [record.recordId, record]));
-    const found = new Map(status.large.flatMap(({ record }) => (previous.has(record) ? [[record, previous.get(record)!] as const] : [])));
+    const found = new Map<string, SourceRecord>();
     const fetchPage = async (path: string): Promise<Bundle> => {
       const bundle: Bundle = (await this.shift.fhir.ask("GET", path, { headers: this.#headers, parse: parseFhir })).resource;
       signal.throwIfAborted();
@@ -218,7 +213,7 @@ export class ClinicianSource extends ChartSource {
 
   protected override stopped(): void {
     sources.get(this.shift)?.delete(`${this.patient}/${this.purpose}`);
-    [this.records, this.large, this.scope, this.ended, this.failure, this.loading] = [[], [], null, null, null, true];
+    [this.records, this.scope, this.ended, this.failure, this.loading] = [[], null, null, null, true];
     [this.#mark, this.#hasFirstTypes, this.#hasOpened, this.isArriving] = [null, false, false, false];
   }
 
@@ -266,10 +261,10 @@ export class ClinicianSource extends ChartSource {
 
 const nextPage = (bundle: Bundle): string => bundle.link?.find((link) => link.relation === "next")?.url ?? "";
 
-/** Returns null for the Patient that the endpoint invents if the chart has none. */
+/** Returns null for the Patient that the endpoint invents if the chart has none, and for the document that repeats a Binary. */
 function recordOf(resource: Resource, fullUrl: string, sensitive: ReadonlySet<string>): SourceRecord | null {
   const { recordId, author } = originOf(resource);
-  if (!recordId) return null;
+  if (!recordId || String(resource.id).startsWith("file-")) return null;
   return {
     resource, recordId, fullUrl,
     source: author,

@@ -2,12 +2,16 @@
 // document, it also offers to release it.
 
 import { html, nothing } from "lit";
+import { keyed } from "lit/directives/keyed.js";
 import { fromBase64 } from "../../client/base64.js";
 import type { Attachment, Entry } from "../../clinical/index.ts";
+import { fileFacts } from "../../clinical/stored-files.ts";
 import { t } from "../parts/language.js";
 import "./documents/file-view.ts";
 import type { DocumentFile } from "./documents/file-view.ts";
 import "./documents/health-card-view.ts";
+import "./large-file.ts";
+import type { StoredFile } from "./large-file.ts";
 import "./release.ts";
 import { SourceElement } from "./source-element.ts";
 import type { SourceRecord } from "./source.ts";
@@ -15,7 +19,7 @@ import type { SourceRecord } from "./source.ts";
 const HEALTH_CARD = "application/smart-health-card";
 
 /** A file, or the reason why the record does not contain it. */
-type Content = DocumentFile | { title: string; problem: "elsewhere" | "invalid" | "missing"; url: string };
+type Content = DocumentFile | StoredFile | { title: string; problem: "elsewhere" | "invalid" | "missing"; url: string };
 
 class DocumentElement extends SourceElement {
   static override properties = { entry: { attribute: false } };
@@ -33,7 +37,12 @@ class DocumentElement extends SourceElement {
     this.#contents = record.isFhir ? attachments.map((one) => this.#contentOf(one)) : [{ title: "", contentType: record.mediaType, bytes: record.original! }];
   }
 
-  #contentOf({ title, contentType, data, url = "", recordId }: Attachment): Content {
+  #contentOf({ title, contentType, data, url = "", recordId, storedAt, size = 0 }: Attachment): Content {
+    if (storedAt) {
+      const { resource } = this.source.records.find((record) => record.recordId === recordId) ?? this.entry.record;
+      const path = /^Binary\/[0-9a-f]{32}\.\d+$/.test(storedAt) ? storedAt : `Binary/${encodeURIComponent(String(resource.id))}`;
+      return { title: title || fileFacts(resource).title, contentType, size, storedAt, path };
+    }
     const file = this.source.records.find((one) => one.recordId === recordId && !one.isFhir);
     if (file?.original) return { title, contentType: contentType || file.mediaType, bytes: file.original };
     if (data === undefined) return { title, url, problem: /^(https?|ftp|file):/i.test(url) ? "elsewhere" : "missing" };
@@ -44,14 +53,15 @@ class DocumentElement extends SourceElement {
     }
   }
 
-  #file(file: DocumentFile) {
+  #file(file: DocumentFile | StoredFile) {
+    if ("storedAt" in file) return keyed(file.storedAt, html`<cs-large-file .source=${this.source} .file=${file}></cs-large-file>`);
     if (file.contentType !== HEALTH_CARD) return html`<cs-file-view .file=${file}></cs-file-view>`;
     return html`<cs-health-card .shift=${"shift" in this.source ? this.source.shift : undefined} .file=${file}></cs-health-card>`;
   }
 
   override render() {
     return html`<cs-release .source=${this.source} .record=${this.entry.record}></cs-release>
-      ${this.#contents.map((content) => ("bytes" in content ? this.#file(content) : html`
+      ${this.#contents.map((content) => (!("problem" in content) ? this.#file(content) : html`
         ${content.title ? html`<p class="file-title" dir="auto">${content.title}</p>` : nothing}
         <p class="file-notice">${t(`document.${content.problem}`, { url: content.url })}</p>`))}`;
   }

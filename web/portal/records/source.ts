@@ -2,6 +2,7 @@
 // endpoint (clinician-source.ts) or decrypt them in a worker (wallet-source.ts). Records exist only in memory.
 
 import type { Session } from "../../client/session.js";
+import { fileElement, fileFacts } from "../../clinical/stored-files.ts";
 import { type Category, type ChartRecord, parseFhir, type ReaderInstitution } from "../../clinical/index.ts";
 
 export type Reader = "clinician" | "patient" | "representative" | "relative" | "link";
@@ -39,8 +40,8 @@ export interface SourceRecord extends ChartRecord {
   bundleId?: string;
 }
 
-/** A record that is too large to be loaded with the others. */
-export interface LargeRecord {
+/** What the ledger says about a record. */
+export interface RecordMetadata {
   recordId: string;
   source: string;
   recordedMs: number;
@@ -68,7 +69,6 @@ export abstract class ChartSource {
 
   /** Every change replaces this array, so compare it by identity before you rebuild a chart. */
   records: readonly SourceRecord[] = [];
-  large: readonly LargeRecord[] = [];
   /** True until the first load has ended, successfully or not. Later updates do not set it. */
   loading = true;
   /** How many records the first load has read, and how many it expects. */
@@ -119,7 +119,7 @@ export abstract class ChartSource {
 
   availability(kind: Category): Availability {
     if (this.access === "ended") return "ended";
-    if (this.failure || (kind === "documents" && this.large.length > 0)) return "failed";
+    if (this.failure) return "failed";
     if (!this.scope || this.isArriving || !this.hasLoaded(kind)) return "loading";
     if (this.scope.general !== "all") return "withheld";
     return this.scope.sensitive === "all" ? "complete" : "partial";
@@ -159,14 +159,6 @@ export abstract class ChartSource {
       this.#nextUpdate = null;
       return this.refresh();
     }));
-  }
-
-  /** Adds a large record that the reader has downloaded. */
-  addLarge(record: SourceRecord): void {
-    if (!this.large.some((one) => one.recordId === record.recordId)) return; // Access ended during the download.
-    this.large = this.large.filter((one) => one.recordId !== record.recordId);
-    this.records = [...this.records, record];
-    this.notify();
   }
 
   protected notify(): void {
@@ -214,13 +206,16 @@ export interface RecordHeader {
   resource_id: string;
   media_type: string;
   full_url: string;
+  period_start_ms?: number | null;
 }
+
+const FHIR_JSON = "application/fhir+json";
 
 /** Any other patient-supplied content is shown as a file, so that it never passes for an order or a diagnosis. */
 const PATIENT_SUPPLIED_TYPES = ["AllergyIntolerance", "DocumentReference", "Immunization", "MedicationStatement", "Observation"];
 
 /** Decodes a decrypted record. A file that is not a FHIR resource becomes a Binary without data. */
-export function decodeRecord(metadata: LargeRecord, header: RecordHeader, original: Uint8Array): SourceRecord {
+export function decodeRecord(metadata: RecordMetadata, header: RecordHeader, original: Uint8Array): SourceRecord {
   const record = { ...metadata, original, mediaType: header.media_type, fullUrl: header.full_url };
   try {
     const resource = parseFhir(new TextDecoder("utf-8", { fatal: true }).decode(original)) as SourceRecord["resource"] | null;
@@ -229,7 +224,38 @@ export function decodeRecord(metadata: LargeRecord, header: RecordHeader, origin
   } catch {
     // The record is a file of another kind.
   }
-  return { ...record, resource: { resourceType: "Binary", id: header.resource_id, contentType: header.media_type }, isFhir: false };
+  return { ...record, resource: { ...fileResource(header, original.length), contentType: header.media_type }, isFhir: false };
+}
+
+/** Returns the Binary that stands for a file. A file that was sent on its own has its name in the header. */
+function fileResource(header: RecordHeader, size: number, source = ""): SourceRecord["resource"] {
+  const title = header.full_url || header.media_type === FHIR_JSON ? "" : header.resource_id;
+  return { resourceType: "Binary", id: header.resource_id, _data: fileElement({ source, size, title }) };
+}
+
+/** Decodes the listing of a large record, which is its resource without the content of its files. */
+export function decodeListing(metadata: RecordMetadata, header: RecordHeader, listing: Uint8Array): SourceRecord {
+  let resource: SourceRecord["resource"] | undefined;
+  try {
+    resource = (parseFhir(new TextDecoder().decode(listing)) as { listing?: SourceRecord["resource"] }).listing;
+  } catch {
+    // A damaged listing is shown as a file, and hides no other record.
+  }
+  if (typeof resource?.resourceType !== "string") return decodeRecord(metadata, header, listing);
+  const { source, size = 0 } = fileFacts(resource);
+  const file = source === `Binary/${metadata.recordId}` ? fileResource(header, size, source) : {};
+  return { ...metadata, mediaType: FHIR_JSON, fullUrl: header.full_url, isFhir: true, resource: { ...resource, ...file } };
+}
+
+/** Lists a large record that has no listing from its header. The source `Binary/ID.all` stands for all files in a resource. */
+export function decodeHeader(metadata: RecordMetadata, header: RecordHeader, size: number): SourceRecord {
+  const isResource = header.media_type === FHIR_JSON;
+  const url = `Binary/${metadata.recordId}${isResource ? ".all" : ""}`;
+  const date = new Date(header.period_start_ms ?? metadata.recordedMs).toISOString();
+  const resource = isResource && header.resource_type === "DocumentReference"
+    ? { resourceType: "DocumentReference", id: header.resource_id, date, content: [{ attachment: { url, size } }] }
+    : { ...fileResource(header, size, url), ...(!isResource && { contentType: header.media_type }) };
+  return { ...metadata, mediaType: FHIR_JSON, fullUrl: header.full_url, isFhir: true, resource };
 }
 
 /** Resolves after a delay, or as soon as the signal aborts. */

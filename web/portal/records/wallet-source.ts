@@ -8,7 +8,7 @@ import type { Session } from "../../client/session.js";
 import { onlyReads, rolesFor } from "../family/relations.ts";
 import { task } from "../parts/work.js";
 import type { WorkerReport } from "../workers/chart.ts";
-import { ChartSource, type LargeRecord, type Reader, type SourceRecord, UPDATE_INTERVAL_MS, decodeRecord, sleep } from "./source.ts";
+import { ChartSource, type RecordMetadata, type Reader, type SourceRecord, UPDATE_INTERVAL_MS, decodeHeader, decodeListing, decodeRecord, sleep } from "./source.ts";
 
 /** What lets a worker open the wallet. For a link, `forWorker.shared` maps the shared compartments to their categories. */
 export interface WalletHome {
@@ -38,9 +38,9 @@ class WalletSource extends ChartSource {
 
   protected async load(signal: AbortSignal): Promise<void> {
     await this.#started.catch(() => {}); // `watch` reports the error.
-    const known = [...this.records, ...this.large].map((record) => record.recordId);
+    const known = this.records.map((record) => record.recordId);
     const request = { ...this.#home.forWorker, patient: this.patient, known, height: this.#height };
-    let index = new Map<string, LargeRecord>();
+    let index = new Map<string, RecordMetadata>();
     let failure: Refused | null = null;
     const progress = (report: WorkerReport) => {
       if (report.kind === "index") {
@@ -49,9 +49,11 @@ class WalletSource extends ChartSource {
       } else if (report.kind === "progress") {
         if (this.loading) this.progress = { ...this.progress, count: report.count };
       } else {
-        const opened = report.opened.map(({ record, header, payload }) => decodeRecord(index.get(record)!, header, payload));
+        const opened = [
+          ...report.opened.map(({ record, header, payload, isListing }) => (isListing ? decodeListing : decodeRecord)(index.get(record)!, header, payload)),
+          ...report.large.map(({ record, header, size }) => decodeHeader(index.get(record)!, header, size)),
+        ];
         if (opened.length > 0) this.records = [...this.records, ...opened];
-        this.large = [...this.large, ...report.large.map((record) => index.get(record)!)];
         if (report.failure) failure = new Refused(report.failure.code, report.failure.detail);
       }
       this.notify();
@@ -61,7 +63,7 @@ class WalletSource extends ChartSource {
   }
 
   /** Drops the records that were hidden, corrected, erased or are no longer permitted, and updates confirmations. */
-  #applyIndex(index: Map<string, LargeRecord>, { scope, untilMs }: WorkerReport & { kind: "index" }): void {
+  #applyIndex(index: Map<string, RecordMetadata>, { scope, untilMs }: WorkerReport & { kind: "index" }): void {
     this.setScope(scope);
     const records = this.records.flatMap((record): SourceRecord[] => {
       const current = index.get(record.recordId);
@@ -69,7 +71,6 @@ class WalletSource extends ChartSource {
       return [current.confirmed === record.confirmed ? record : { ...record, confirmed: current.confirmed }];
     });
     if (records.length !== this.records.length || records.some((record, at) => record !== this.records[at])) this.records = records;
-    this.large = this.large.flatMap((record) => index.get(record.recordId) ?? []);
     if (this.loading) this.progress = { count: 0, total: index.size };
     clearTimeout(this.#expiry);
     // No event announces that an appointment or a consent has expired.

@@ -47,7 +47,9 @@ async def status(
     record_ids = list(map(identifier("a record's id"), records or ()))
     if patient is not None:
         await require_known(session.rpc, patient)
-        record_ids = [line.record for line in await records_of(session.rpc, patient) if line.visible]
+        record_ids = [
+            line.record for line in await records_of(session.rpc, patient, with_parts=True) if line.visible
+        ]
     if wait_s is not None:
         await wait_until_durable(session.rpc, record_ids, wait_s)
     durabilities = await durability_of(session.rpc, record_ids)

@@ -13,7 +13,7 @@ class ReleaseFilter(NamedTuple):
 
     Attributes:
         types: The resource types to release, or none for all. A record without a type is always released.
-        without_author: The institution whose records the reader does not need. Content records are then left out too.
+        without_author: The institution whose records the reader does not need.
     """
 
     types: frozenset[str] = frozenset()

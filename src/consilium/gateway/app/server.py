@@ -48,7 +48,9 @@ from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.dicomweb.routes import POLL_INTERVAL_S as IMAGES_INTERVAL_S, DicomWeb
 from consilium.gateway.files.reading import ContentReader
+from consilium.gateway.files.uploads import UPLOADS, Uploads
 from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
@@ -353,6 +355,10 @@ async def serve(
         session.rpc, charts, database, await asyncio.to_thread(built_in_schemas), context.recorder
     )
     patient_search = StaffPatientSearch(exchange.directory, backfill, gate, session)
+    contents = content_store(session, database, context.folder)
+    dicomweb = await asyncio.to_thread(
+        DicomWeb, services, token_resolver, smart, charts, contents, content_reader, settings.viewer_url
+    )
     routes = routes_of(
         token_resolver,
         stores.charts,
@@ -396,6 +402,7 @@ async def serve(
         stores.bulk.routes(token_resolver, stores.charts, exchange.directory.describe),
         decision_support.routes(),
         care_plans.routes,
+        dicomweb.routes,
         applications.routes,
         writing.routes(token_resolver, stores.senders, care_plans.writer),
         capabilities=[*SERVED, smart.served] if smart else SERVED,
@@ -419,13 +426,17 @@ async def serve(
         gate=gate,
     )
     app[searching.CURSORS] = stores.cursors
-    app[ROUTE_OPTIONS] = applications.options
+    app[ROUTE_OPTIONS] = {**applications.options, **dicomweb.options}
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
     launch_search: PatientSearch = partial(search_for_launch, patient_search, gate)
     app[PATIENT_SEARCH] = launch_search
-    app[CONTENT_STORE] = content_store(session, database, context.folder)
-    app[CONTENT_READER] = content_reader
+    app[CONTENT_STORE] = contents
+    app[CONTENT_READER] = stores.senders.writes.content_reader = content_reader
+    upload_classifier = await asyncio.to_thread(
+        lambda: ImportClassifier(session, journal, table_of(database.config))
+    )
+    app[UPLOADS] = Uploads(app[CONTENT_STORE], stores.writer, upload_classifier)
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health.report, BacklogMetrics(database), *registries)
@@ -442,6 +453,7 @@ async def serve(
         asyncio.create_task(upkeep(SWEEP_INTERVAL_S, exports.sweep), name="gateway.exports"),
         asyncio.create_task(upkeep(RENEW_EVERY_S, exports.renew), name="gateway.export_leases"),
         asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
+        asyncio.create_task(upkeep(SWEEP_INTERVAL_S, dicomweb.sweep), name="gateway.image_cache"),
     ]
     if runs_jobs:
         own_tasks += [
@@ -455,6 +467,7 @@ async def serve(
             ),
             asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
             asyncio.create_task(referrals.run(), name="gateway.referrals"),
+            asyncio.create_task(upkeep(IMAGES_INTERVAL_S, dicomweb.record_waiting), name="gateway.images"),
             *([asyncio.create_task(inbox.run(), name="gateway.inbox")] if inbox else []),
         ]
     try:

@@ -21,11 +21,13 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
+from consilium.client.documents.listings import FileFacts, facts_of, parse_object
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity
 from consilium.formats.fhir.strict_json import read_json
 from consilium.formats.fhir.urn_targets import UrnTargets
 from consilium.gateway.charts.chart import Entry
+from consilium.gateway.charts.file_entries import file_documents
 from consilium.ingest.readers.reference_names import is_urn
 from consilium.ingest.readers.resource_checks import RESOURCE_VALUES_MAX
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX
@@ -102,6 +104,9 @@ class ChartRecord:
     """
     categories: frozenset[int] | None = None
     is_repair: bool = False
+    is_listed: bool = False
+    file_name: str = ""
+    """The name of a file that was sent on its own."""
 
 
 @dataclass(slots=True)
@@ -130,7 +135,7 @@ def assemble_chart(
 
     Records that are not FHIR resources become Binary resources. This is CPU-heavy, so run it off the event loop.
     """
-    parts = [_parse_record(record) for record in records]
+    parts = [_with_file_name(_parse_record(record)) for record in records]
     _assign_ids(parts, patient, own_institution)
     _assign_version_numbers(parts)
     reference_map = _ReferenceMap(parts, patient)
@@ -143,6 +148,7 @@ def assemble_chart(
             chart.entries.append(entry)
         else:
             chart.older.setdefault((entry.type, entry.id), []).append(entry)
+    chart.entries += list(file_documents(chart.entries))
     for versions in chart.older.values():
         versions.sort(key=lambda version: int(version.version), reverse=True)
     if ("Patient", patient.hex()) not in current_keys:
@@ -170,10 +176,24 @@ def _parse_record(record: ChartRecord) -> _Part:
     except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
         return _Part(record, _binary(record), "Binary")
     if record.is_patient_supplied and not (
-        resource_type in PATIENT_SUPPLIED_TYPES and _is_valid(record.payload)
+        (resource_type in PATIENT_SUPPLIED_TYPES or (record.is_listed and resource_type == "Binary"))
+        and _is_valid(record.payload)
     ):
         return _Part(record, _binary(record), "Binary")
     return _Part(record, members, resource_type if isinstance(resource_type, str) else record.type)
+
+
+def _with_file_name(part: _Part) -> _Part:
+    """Give a file's Binary the name from its header."""
+    record = part.source
+    if record.file_name and part.type == "Binary":
+        facts = (
+            facts_of(parse_object(record.payload)) if record.is_listed else FileFacts("", len(record.payload))
+        )
+        part.members["_data"] = msgspec.Raw(
+            _encoder.encode(facts._replace(title=record.file_name).as_element())
+        )
+    return part
 
 
 def _is_valid(payload: bytes) -> bool:
@@ -346,6 +366,7 @@ def _entry(part: _Part, chain_id: bytes, patient: bytes, reference_map: _Referen
         patient=patient,
         categories=record.categories,
         is_repair=record.is_repair,
+        is_listed=record.is_listed,
     )
 
 

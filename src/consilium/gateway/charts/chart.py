@@ -34,6 +34,7 @@ class Entry:
         categories: The record's sensitivity categories, or None if they are unknown. They are known only for
             a reader whom roles limit, and not for a queued write.
         is_repair: Whether `records repair` wrote this version, and not the source system.
+        is_listed: Whether the record is large, so that `resource` and `original` lack the content of its files.
     """
 
     type: str
@@ -52,6 +53,7 @@ class Entry:
     is_patient_supplied: bool = False
     categories: frozenset[int] | None = None
     is_repair: bool = False
+    is_listed: bool = False
 
 
 @dataclass(slots=True, eq=False)

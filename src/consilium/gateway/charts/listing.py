@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from consilium.client.certified_state import judge_in_rounds
 from consilium.client.continuations import counterpart, next_chain, standings
 from consilium.client.events import events_of
-from consilium.client.operations.network.history import RecordLine, in_parts
+from consilium.client.operations.network.history import RecordLine, in_parts, without_parts
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.contracts.records import records, tombstones
 from consilium.contracts.writing import corrections, writing
@@ -44,7 +44,8 @@ async def lines_of(rpc: RpcClient, patient: bytes, record_ids: Collection[bytes]
     """
     if len(record_ids) > LISTED_RECORDS_MAX:
         return None
-    return await judge_in_rounds(rpc.states, partial(_lines, patient, record_ids))
+    lines = await judge_in_rounds(rpc.states, partial(_lines, patient, record_ids))
+    return None if lines is None else without_parts(lines)
 
 
 async def bundles_of(rpc: RpcClient, patient: bytes) -> list[CompleteBundle]:

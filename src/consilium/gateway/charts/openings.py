@@ -4,7 +4,7 @@ For example, a clinician opens a chart of 5,000 records. One access decision cov
 stores no record ids. The custodians send the summary's types first, and then everything. If that takes longer than the
 request can wait, the request gets an incomplete chart, and the next request continues with the same decision.
 
-Records with several categories, large files and updates of an open chart are requested by id.
+Records with several categories, large files without a listing, and updates of an open chart are requested by id.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
-from consilium.client.operations.charts import access as reading, charts
+from consilium.client.content_ids import listing_id
+from consilium.client.operations.charts import access as reading, charts, files
 from consilium.client.operations.charts.access import Asked, Fetched, Opened
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.operations.network.history import RecordLine
@@ -22,6 +24,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
 from consilium.gateway.charts.deferral import NEVER_DEFERRED
+from consilium.gateway.charts.large_records import as_listed, describe
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_node_error
@@ -38,6 +41,7 @@ RECORDS_MIN: Final = 16
 """The minimum number of records for a request by compartment. A request that names fewer is about as small."""
 STAGED_RECORDS_MIN: Final = 256
 """The minimum number of records for which the summary's types are fetched first."""
+DESCRIBED_AT_ONCE: Final = 3
 UNATTENDED_MAX: Final = 128
 """The number of openings that are kept although no request waits for them."""
 SUMMARY_TYPES: Final = frozenset(
@@ -68,7 +72,6 @@ class ExternalRead:
     is_incomplete: bool = False
     failed: set[bytes] = field(default_factory=set)
     lost: set[bytes] = field(default_factory=set)
-    large: set[bytes] = field(default_factory=set)
     is_loading: bool = False
     is_excerpt: bool = False
 
@@ -207,7 +210,6 @@ class Opening:
             result.is_incomplete or error is not None,
             (result.failed & wanted_ids) | missing_ids,
             result.lost & wanted_ids,
-            result.large & wanted_ids,
             is_loading=self.is_running,
             is_excerpt=bool(self._covered_ids) and self._has_excerpt,
         )
@@ -363,7 +365,11 @@ class Opening:
                     withheld.record for withheld in part.withheld if withheld.record is not None
                 )
                 result.lost |= lost_ids_of(part.withheld)
-                result.large.update(part.files)
+                for start in range(0, len(part.files), DESCRIBED_AT_ONCE):
+                    file_ids = part.files[start : start + DESCRIBED_AT_ONCE]
+                    errors += filter(
+                        None, await asyncio.gather(*map(partial(self._describe, part.asked), file_ids))
+                    )
                 undecided_ids.difference_update(
                     *(verdict.records or () for verdict in part.asked.decision.verdicts)
                 )
@@ -380,6 +386,19 @@ class Opening:
         elif not result.reads:
             raise outages[0]
         result.is_incomplete |= bool(outages)
+
+    async def _describe(self, request: Asked, record_id: bytes) -> Refused | None:
+        """Add a large record that has no listing to the result, or return the error."""
+        try:
+            released = await files.release(self._requester.session, request, self._custodians, record_id)
+            record = await describe(released.key, released.sources(request), is_own=False)
+        except Refused as refusal:
+            self._result.failed.add(record_id)
+            # One custodian has the record, so the others are still copying it.
+            return Refused("vault.behind", refusal.detail) if refusal.code == reading.NOT_COPIED else refusal
+        self._result.reads.append((record, (request.transaction, 0)))
+        self._settled_ids.add(record_id)
+        return None
 
     def _update_expiry(self, verdicts: Iterable[Verdict]) -> None:
         expiry_times = [verdict.valid_until for verdict in verdicts if verdict.allow]
@@ -408,7 +427,7 @@ class Openings:
             requester, patient, institution, self._custodians, self._clock_ms(), self.on_progress
         )
         try:
-            return await opening.read(requester, wanted)
+            return await _read_with_listings(opening, requester, wanted)
         finally:
             unattended = [other for other in self._openings.values() if not other.is_attended]
             # The idle openings of worklist rows go first.
@@ -439,6 +458,28 @@ class Openings:
     def _close(self, is_affected: Callable[[Opening], bool]) -> None:
         for key in [key for key, opening in self._openings.items() if is_affected(opening)]:
             self._openings.pop(key).cancel()
+
+
+async def _read_with_listings(
+    opening: Opening, requester: FhirRequester, wanted: WantedRecords
+) -> ExternalRead | Refused:
+    """Read the listing in place of each large record that has one."""
+    listed_ids = {listing_id(line.record): line.record for line in wanted.lines if line.has_listing}
+    lines = [
+        replace(line, record=listing_id(line.record)) if line.has_listing else line for line in wanted.lines
+    ]
+    outcome = await opening.read(requester, replace(wanted, lines=lines))
+    if isinstance(outcome, Refused) or not listed_ids:
+        return outcome
+    reads = [
+        (as_listed(listed_ids[record.record], record) if record.record in listed_ids else record, decision)
+        for record, decision in outcome.reads
+    ]
+    denied, failed, lost = (
+        {listed_ids.get(record_id, record_id) for record_id in record_ids}
+        for record_ids in (outcome.denied, outcome.failed, outcome.lost)
+    )
+    return replace(outcome, reads=reads, denied=denied, failed=failed, lost=lost)
 
 
 def lost_ids_of(withheld: Iterable[reading.Withheld]) -> set[bytes]:

@@ -20,8 +20,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.client.content_ids import is_content
-from consilium.client.operations.charts import access as reading, own_records
+from consilium.client.documents.listings import facts_of, parse_object
+from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Fetched, Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -37,6 +37,7 @@ from consilium.gateway.charts import listing
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral, with_versions
+from consilium.gateway.charts.large_records import read_own_listed
 from consilium.gateway.charts.openings import (
     OUTAGES,
     ExternalRead,
@@ -50,7 +51,7 @@ from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
-from consilium.ingest.payloads import repair_label
+from consilium.ingest.payloads import FHIR_JSON, repair_label
 from consilium.ledger.errors import Refused
 
 PARSED_FACTOR: Final = 10
@@ -68,8 +69,8 @@ class ReadChart:
     """A chart and its source records.
 
     `denied` records are not requested again. `is_behind` means some may be missing. Among the denied, `failed` records
-    were allowed but did not open, and `large` ones were allowed but exceed the size limit. `lost` lists the failed
-    records that their custodians lack, and `sensitive` the readable and large records that are not general.
+    were allowed but did not open. `lost` lists the failed
+    records that their custodians lack, and `sensitive` the readable records that are not general.
     """
 
     chart: OpenChart
@@ -78,7 +79,6 @@ class ReadChart:
     is_behind: bool = False
     scope: Scope = field(default_factory=Scope)
     failed: frozenset[bytes] = frozenset()
-    large: Sequence[RecordLine] = ()
     sensitive: frozenset[bytes] = frozenset()
     lost: frozenset[bytes] = frozenset()
     is_excerpt: bool = False
@@ -121,7 +121,7 @@ class ReadChart:
             only_types=self.chart.only_types,
             deferred=self.chart.deferred,
         )
-        return replace(self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, large=())
+        return replace(self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -291,7 +291,7 @@ class ChartReader:
             requester, patient, institution, [line for line in lines if line.record in record_ids]
         )
         opened_ids = {record.record for record, _ in external_read.reads}
-        return set(record_ids) - opened_ids - external_read.large - external_read.failed
+        return set(record_ids) - opened_ids - external_read.failed
 
     async def _read_named(
         self, requester: FhirRequester, patient: bytes, institution: bytes, lines: Sequence[RecordLine]
@@ -432,10 +432,7 @@ def _shown(lines: Iterable[RecordLine]) -> list[RecordLine]:
     return [
         line
         for line in lines
-        if line.visible
-        and not line.is_placeholder
-        and not is_content(line.record)
-        and (line.written is None or not line.written.is_hidden)
+        if line.visible and not line.is_placeholder and (line.written is None or not line.written.is_hidden)
     ]
 
 
@@ -453,8 +450,8 @@ def _require_access(task: _Task, own_read: _OwnRead, outcome: ExternalRead | Ref
 
 def _missing_records(
     task: _Task, own_read: _OwnRead, external_read: ExternalRead, current_ids: set[bytes]
-) -> tuple[set[bytes], set[bytes], set[bytes]]:
-    """Return the records that failed to open, those among them that are lost, and those that are too large."""
+) -> tuple[set[bytes], set[bytes]]:
+    """Return the records that failed to open, and those among them that are lost."""
     previous, denied_ids = task.previous, own_read.plan.denied_ids
     # A lost record that a newer version has replaced leaves no gap in the chart.
     failed_ids = current_ids & (
@@ -467,10 +464,7 @@ def _missing_records(
         | external_read.lost
         | (denied_ids & previous.lost if previous else set())
     )
-    large_ids = external_read.large | denied_ids.intersection(
-        line.record for line in (previous.large if previous else ())
-    )
-    return failed_ids, lost_ids, large_ids
+    return failed_ids, lost_ids
 
 
 def _build_chart(
@@ -496,7 +490,7 @@ def _build_chart(
     chart_records = _chart_records(plan.lines, current_ids, reads, general_compartments)
     assembled = assemble_chart(requester.session.chain_id, served_as, task.institution, chart_records)
     assembled = _without(assembled, deferred_types) if deferred_types else assembled
-    failed_ids, lost_ids, large_ids = _missing_records(task, own_read, external_read, current_ids)
+    failed_ids, lost_ids = _missing_records(task, own_read, external_read, current_ids)
     is_loading = external_read.is_loading
     is_behind = (
         is_unreached or is_loading or external_read.is_incomplete or plan.is_behind or bool(own_read.outages)
@@ -509,7 +503,7 @@ def _build_chart(
         assembled.entries,
         until_ms,
         assembled.older,
-        is_incomplete=is_loading or lacks_external or bool(failed_ids or large_ids & current_ids),
+        is_incomplete=is_loading or lacks_external or bool(failed_ids),
         is_loading=is_loading,
         has_lost_records=bool(lost_ids) and lost_ids == failed_ids and not is_behind,
         lost_resource_ids=_resource_ids(
@@ -518,7 +512,6 @@ def _build_chart(
         only_types=requester.searched_types if deferred_types or external_read.is_excerpt else frozenset(),
         deferred={record_id.hex(): record_type for record_id, record_type in deferred_types.items()},
     )
-    readable_ids = large_ids | read_ids
     return ReadChart(
         chart,
         reads,
@@ -526,11 +519,10 @@ def _build_chart(
         is_behind,
         scope,
         frozenset(failed_ids),
-        [line for line in current_lines if line.record in large_ids],
         frozenset(
             line.record
             for line in plan.shown_lines
-            if line.record in readable_ids and line.compartment in scope.sensitive
+            if line.record in read_ids and line.compartment in scope.sensitive
         ),
         frozenset(lost_ids),
         external_read.is_excerpt,
@@ -661,7 +653,7 @@ async def _read_own(
 ) -> Sequence[Opened]:
     if not record_ids:
         return ()
-    return await own_records.read_own(requester.session, requester.purpose, patient, record_ids, partial=True)
+    return await read_own_listed(requester, patient, record_ids)
 
 
 def _resource_ids(
@@ -731,6 +723,8 @@ def _chart_records(
                 first_record=versions[-1],
                 version_number=len(versions),
                 is_current=opened_record.record in current_ids,
+                is_listed=opened_record.is_listed,
+                file_name=_file_name(record_line, opened_record),
                 notice=opened_record.notice,
                 is_repair=repair_label(opened_record.record) in header.labels,
                 is_patient_supplied=is_patient_supplied(record_line.written),
@@ -743,6 +737,15 @@ def _chart_records(
             )
         )
     return chart_records
+
+
+def _file_name(line: RecordLine, record: Opened) -> str:
+    """Return the name of a file that is alone in its bundle, apart from its listing, as `records send` stores it."""
+    header = record.header.fields
+    is_file = header.resource_type == "Binary" and not header.full_url and header.media_type != FHIR_JSON
+    if is_file and record.is_listed:
+        is_file = facts_of(parse_object(record.payload)).source == f"Binary/{record.record.hex()}"
+    return header.resource_id if is_file and line.count <= 1 + record.is_listed else ""
 
 
 def record_categories(

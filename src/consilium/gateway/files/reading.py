@@ -14,16 +14,17 @@ from functools import partial
 from typing import Final
 from weakref import WeakSet
 
-from consilium.client.crypto.envelope import Context, SignedHeader
+from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX, Context, SignedHeader
 from consilium.client.crypto.record_streams import BEGINNING_BYTES
 from consilium.client.custody.record_keys import RangeSource, RecordKey
 from consilium.client.operations.charts import access, files, own_records
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.rpc import RpcClient
-from consilium.client.rpc.proxy import open_record
 from consilium.contracts.access.access import RECORDS_PER_REQUEST_MAX, RELEASE_WINDOW_MS
 from consilium.contracts.records import records
 from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.charts.file_entries import is_plain_file, with_original
 from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.core.requester import NETWORK_BYTES, FhirRequester, is_foreign
 from consilium.gateway.gate.token_limits import require_patient
@@ -146,16 +147,11 @@ class OpenContents:
             beginning = await own_vault(0, BEGINNING_BYTES)
             return RecordKey.of(context, entry, self._data_keys[record_id], beginning), [own_vault]
         asked = self._decisions[record_id]
-        key, signature, custodians = await files.release(session, asked, self._custodians, record_id)
-
-        async def from_custodian(custodian: RpcClient, start: int, end: int) -> bytes:
-            async with open_record(custodian, asked.transaction, record_id, signature, start, end) as release:
-                return b"".join([piece async for piece in release.pieces])
-
+        released = await files.release(session, asked, self._custodians, record_id)
         # If this institution is a custodian, its own copy saves the transfer between nodes.
         sources: list[RangeSource] = [own_vault] if self._has_vault else []
-        sources += [partial(from_custodian, custodian) for custodian in custodians]
-        return replace(key, beginning=key.beginning[:BEGINNING_BYTES]), sources
+        sources += released.sources(asked)
+        return replace(released.key, beginning=released.key.beginning[:BEGINNING_BYTES]), sources
 
 
 class ContentReader:
@@ -213,6 +209,16 @@ class ContentReader:
             self._sets.pop(key, None)
             raise
         return contents
+
+    async def whole(self, requester: FhirRequester, entry: Entry) -> Entry:
+        """Return a listed resource with its files inline. Any other entry is returned unchanged. Raises as `open`."""
+        if not entry.is_listed or is_plain_file(entry):
+            return entry
+        contents = await self.open(requester, entry.patient, entry.author, [entry.record])
+        if (await contents.header(entry.record)).payload_bytes > ENVELOPE_BYTES_MAX:
+            raise Refused("gateway.too_costly", f"read Binary/{entry.record.hex()}, which is streamed")
+        original = b"".join([piece async for piece in contents.stream(entry.record)])
+        return await asyncio.to_thread(with_original, entry, original)
 
     async def _new_set(
         self, requester: FhirRequester, patient: bytes, author: bytes, record_ids: Sequence[bytes]

@@ -28,7 +28,6 @@ from consilium.client.rpc.streaming import put_envelope, vault_room
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records
-from consilium.contracts.registry import operation
 from consilium.gateway.files.spool import Spool, require_room, require_size
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -95,24 +94,12 @@ class ContentStore:
         )
         author = await author_of(session)
         place = await place_for(session, patient, classes, await self._class_map_of(patient))
-        operations = []
-        for position, content in enumerate(contents):
+        seals_by_record = {}
+        for content in contents:
+            header = part2_notice.labelled(content.header, classes)
             async with self._slots:
-                seals = await self._upload(
-                    content, part2_notice.labelled(content.header, classes), author, place
-                )
-            anchor = records.AnchorRecord(
-                record=content.record_id,
-                compartment=place.compartment,
-                also=list(place.also),
-                epoch=place.epoch,
-                bundle=bundle_id,
-                position=position,
-                count=len(contents),
-                anchor=seals.anchor,
-                envelope=seals.digest,
-            )
-            operations.append(operation("records.anchor", anchor))
+                seals_by_record[content.record_id] = await self._upload(content, header, author, place)
+        operations = place.anchors(bundle_id, seals_by_record)
         for start in range(0, len(operations), UNSORTED_PER_TRANSACTION):
             end = start + UNSORTED_PER_TRANSACTION
             await session.submit(operations[start:end], certified=end >= len(operations))

@@ -135,7 +135,9 @@ class RecordMoves:
             return earlier_result
         records = _find(chart, related, body.records)
         records += await asyncio.to_thread(related.attachments_of, records)
-        labels = {record: await self._labels(record) for record in records}
+        labels = {
+            await self._writes.whole(requester, record): await self._labels(record) for record in records
+        }
         right_details = [
             entry.resource
             for details in await self._directory.demographics(requester, [right_patient], current_only=True)

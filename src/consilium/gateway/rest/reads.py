@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import hdrs, web
 
+from consilium.client.documents.listings import facts_of
 from consilium.contracts.records.records import RECORDS
 from consilium.formats import strict
 from consilium.formats.fhir import definitions
@@ -28,6 +29,7 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.files import downloads
 from consilium.gateway.gate.token_limits import (
     may_read,
     require_any_read_scope,
@@ -41,7 +43,7 @@ from consilium.gateway.rest.authentication import (
     requester_practitioner,
 )
 from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
-from consilium.gateway.rest.enforcement import GATE
+from consilium.gateway.rest.enforcement import ADMITTED, GATE
 from consilium.gateway.rest.paging import page_of
 from consilium.gateway.rest.parameters import OperationParameters, prefer_values, read_parameters
 from consilium.gateway.rest.responses import JSON, SUBSET, attachment, fhir_response, format_of, http_date
@@ -114,6 +116,10 @@ class _Reader:
             else await self._versions(request, requester)
         ):
             if entry.version == version:
+                if facts_of(entry.resource).title and not _wants_fhir(
+                    request
+                ):  # This is an upload's Location.
+                    return await _binary_response(request, requester, entry)
                 return await _resource_response(request, entry)
         raise _not_found_error(resource_type, request.match_info["id"])
 
@@ -162,37 +168,31 @@ class _Reader:
         request_facts.report(transaction="ITI-68")
         require_any_read_scope(requester)  # The record's type is known only after its chart is opened.
         binary_id = request.match_info["id"]
+        record_hex = binary_id.partition(".")[0]
         queued_version = await _queued_version(request, requester, "Binary")
         if queued_version is not None and not documents.metadata_id(
             queued_version
         ):  # A shared document needs its chart.
             return await _binary_response(request, requester, queued_version)
         senders = request.app.get(SENDERS)
-        patient = None if senders is None else await senders.writes.patient_of(requester, "Binary", binary_id)
+        patient = (
+            None if senders is None else await senders.writes.patient_of(requester, "Binary", record_hex)
+        )
         written_charts = (
             [] if patient is None else await charts_of(request, self._charts).open_many(requester, [patient])
         )
-        for chart in written_charts or await self._candidate_charts(requester, "Binary", binary_id):
+        for chart in written_charts or await self._candidate_charts(requester, "Binary", record_hex):
             if versions := chart.versions("Binary", binary_id):
                 request_facts.report(patients=[chart.patient])
                 require_scope(requester, "r", "Binary")
                 documents.require_current(versions[0], chart)
                 return await _binary_response(request, requester, versions[0])
             for entry in _all_versions(chart):
-                if entry.original and entry.record.hex() == binary_id:
+                if entry.original and entry.record.hex() == record_hex:
                     request_facts.report(patients=[chart.patient])
                     require_scope(requester, "r", entry.type)
                     declare_entry(entry)
-                    if not _wants_fhir(request):
-                        return attachment(entry.original, JSON)
-                    base64_content = base64.b64encode(entry.original).decode()
-                    binary = {
-                        "resourceType": "Binary",
-                        "id": binary_id,
-                        "contentType": JSON,
-                        "data": base64_content,
-                    }
-                    return await fhir_response(request, binary)
+                    return await _original_response(request, requester, entry, binary_id)
         raise self._absence_error(requester, "Binary", binary_id)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
@@ -299,7 +299,29 @@ async def _binary_response(
         is_wrapped = documents.is_sent_as_resource(request, binary, accepts_fhir=is_wrapped)
     if binary.deleted or is_wrapped:
         return await _resource_response(request, binary)
-    return attachment(_content(binary), str(binary.resource.get("contentType", "")))
+    if record_id := downloads.streamed_record(binary):
+        return await downloads.record_download(
+            request, requester, binary, record_id, binary.resource, is_wrapped=False
+        )
+    return await _content_response((await downloads.whole(request, requester, binary)).resource)
+
+
+async def _original_response(
+    request: web.Request, requester: FhirRequester, entry: Entry, binary_id: str
+) -> web.StreamResponse:
+    """Serve a record as its author sent it, or one of its attachments if the id has the form `RECORD.NUMBER`."""
+    is_wrapped = _wants_fhir(request)
+    if "." in binary_id:
+        file = await downloads.attached_file(request, requester, entry, binary_id)
+        return await (fhir_response(request, file) if is_wrapped else _content_response(file))
+    binary = {"resourceType": "Binary", "id": binary_id, "contentType": JSON}
+    if entry.is_listed:
+        return await downloads.record_download(
+            request, requester, entry, entry.record, binary, is_wrapped=is_wrapped
+        )
+    if not is_wrapped:
+        return attachment(entry.original, JSON)
+    return await fhir_response(request, {**binary, "data": base64.b64encode(entry.original).decode()})
 
 
 def _filter_entries(chart: OpenChart, parameters: OperationParameters) -> Iterator[Entry]:
@@ -345,16 +367,23 @@ async def _resource_response(request: web.Request, entry: Entry) -> web.StreamRe
     cached_etags = [etag.strip() for etag in request.headers.get(hdrs.IF_NONE_MATCH, "").split(",")]
     if "*" in cached_etags or headers[hdrs.ETAG] in cached_etags or f'"{entry.version}"' in cached_etags:
         return web.Response(status=304, headers={**headers, hdrs.CACHE_CONTROL: "no-store"})
+    if request.query.get("_summary", "false") in ("false", "data"):
+        if record_id := downloads.streamed_record(entry):
+            return await downloads.record_download(
+                request, request[ADMITTED], entry, record_id, entry.resource, is_wrapped=True
+            )
+        entry = await downloads.whole(request, request[ADMITTED], entry)
     subset = request.app[SUBSET](entry, request.query.items()) if SUBSET in request.app else None
     return await fhir_response(request, subset or raw(entry), headers=headers)
 
 
-def _content(binary: Entry) -> bytes:
-    """Return a Binary's decoded data, or empty bytes if it is not valid base64."""
+async def _content_response(binary: Mapping[str, Any]) -> web.StreamResponse:
+    """Serve a Binary's decoded data, which is empty if it is not valid base64."""
     try:
-        return base64.b64decode(str(binary.resource.get("data", "")))
+        content = await asyncio.to_thread(base64.b64decode, str(binary.get("data", "")))
     except ValueError:
-        return b""
+        content = b""
+    return attachment(content, str(binary.get("contentType", "")))
 
 
 def _wants_fhir(request: web.Request) -> bool:

@@ -206,7 +206,6 @@ def _joined_read(chart_reads: Sequence[ReadChart]) -> ReadChart:
         chart=joined([chart_read.chart for chart_read in chart_reads]),
         is_behind=any(chart_read.is_behind for chart_read in chart_reads),
         failed=frozenset().union(*(chart_read.failed for chart_read in chart_reads)),
-        large=[record for chart_read in chart_reads for record in chart_read.large],
         sensitive=frozenset().union(*(chart_read.sensitive for chart_read in chart_reads)),
     )
 
@@ -222,22 +221,13 @@ def _progress(chart_read: ReadChart | None) -> dict[str, bool]:
 def _contents(
     chart_read: ReadChart | None, institution: bytes, tables: Tables | None, classification_table: Table
 ) -> dict[str, Any]:
-    """Return the chart's fingerprint, its medications' ingredients, and three lists of readable records.
+    """Return the chart's fingerprint, its medications' ingredients, and two lists of readable records.
 
-    The lists hold the sensitive records, the documents that the institution could relabel as normal, and the records
-    that are too large to load into a chart.
+    The lists hold the sensitive records, and the documents that the institution could relabel as normal. `large` is
+    always empty, and remains for the portals of earlier releases.
     """
     if chart_read is None:
         return {"mark": "", "sensitive": [], "releasable": [], "large": [], "ingredients": {}}
-    large_records = [
-        {
-            "record": large_record.record.hex(),
-            "author": large_record.author.hex(),
-            "recorded_ms": large_record.anchored_ms,
-            "confirmed": large_record.written is None or large_record.written.is_confirmed,
-        }
-        for large_record in chart_read.large
-    ]
     sensitive_ids = sorted(record_id.hex() for record_id in chart_read.sensitive)
     releasable_ids = [
         record_id.hex()
@@ -249,7 +239,7 @@ def _contents(
         "mark": chart_fingerprint(chart_read.chart),
         "sensitive": sensitive_ids,
         "releasable": releasable_ids,
-        "large": large_records,
+        "large": [],
         "ingredients": {
             entry.record.hex(): names
             for entry, names in ingredients_by_entry(chart_read.chart, tables).items()
@@ -265,10 +255,10 @@ async def _require_account(session: Session, patient: bytes) -> None:
 
 
 async def _within_roles(chart_read: ReadChart, requester: FhirRequester) -> ReadChart:
-    """Leave out the records that the roles hide. A large record's type is unknown, so it is left out too."""
+    """Leave out the records that the roles hide."""
     chart = await scoped(chart_read.chart, requester.scopes)
     sensitive_ids = chart_read.sensitive.intersection(entry.record for entry in chart)
-    return replace(chart_read, chart=chart, sensitive=sensitive_ids, large=())
+    return replace(chart_read, chart=chart, sensitive=sensitive_ids)
 
 
 async def _with_filed(
@@ -283,12 +273,9 @@ async def _with_filed(
     recorded_chart = chart_read.chart if chart_read else OpenChart(patient, [placeholder_patient(patient)], 0)
     chart = await senders.writes.with_filed(requester, recorded_chart)
     if chart_read is not None and await request.app[GATE].merged_limit(requester, patient):
-        record_ids = [*chart_read.sensitive, *(large_record.record for large_record in chart_read.large)]
+        record_ids = list(chart_read.sensitive)
         blocked_ids = await request.app[GATE].forbidden_records(requester, patient, record_ids)
-        large_records = [record for record in chart_read.large if record.record not in blocked_ids]
-        chart_read = replace(
-            chart_read, chart=chart, sensitive=chart_read.sensitive - blocked_ids, large=large_records
-        )
+        chart_read = replace(chart_read, chart=chart, sensitive=chart_read.sensitive - blocked_ids)
     recorded_ids = {entry.record for entry in recorded_chart}
     filed_entries = [entry for entry in chart if entry.record not in recorded_ids]
     if not filed_entries:

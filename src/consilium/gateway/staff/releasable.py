@@ -11,8 +11,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, Final
 
+from consilium.client.content_ids import content_ids_in
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.file_entries import DOCUMENT_PREFIX, is_plain_file
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.table import Table, network_table
@@ -32,9 +34,16 @@ def releasable_documents(
     restricted_entries = [
         entry for entry in chart if entry.author == institution and entry.record in sensitive_ids
     ]
+    # A new label cannot change the categories of a file that is stored outside its resource.
+    stored_urls = [
+        f"Binary/{entry.id}".encode()
+        for entry in restricted_entries
+        if entry.type == "Binary" and (is_plain_file(entry) or content_ids_in(entry.body))
+    ]
 
     def is_candidate(entry: Entry) -> bool:
-        return is_document(entry.resource, table) and not entry.resource["meta"].get("security")
+        is_fixed = entry.id.startswith(DOCUMENT_PREFIX) or any(url in entry.body for url in stored_urls)
+        return is_document(entry.resource, table) and not (is_fixed or entry.resource["meta"].get("security"))
 
     relabelled_resources = [
         SourcedResource(

@@ -29,7 +29,12 @@ from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.gateway.writes.planning import WritePlanner
 from consilium.gateway.writes.requests import WriteRequest, WriteResult
 from consilium.gateway.writes.resolution import served_form
-from consilium.gateway.writes.role_checks import require_categories, require_no_decision
+from consilium.gateway.writes.role_checks import (
+    require_categories,
+    require_content_in_place,
+    require_no_decision,
+    require_no_stored_study,
+)
 from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
 from consilium.gateway.writes.steps import Step, located_at, size_of
 from consilium.gateway.writes.store import (
@@ -110,6 +115,24 @@ class ResourceWriter:
                     return await self._commit(requester, steps, validations)
         raise HttpError("gateway.stale", "other requests keep changing the same resources", CONFLICT)
 
+    async def rehearse(self, requester: FhirRequester, request: WriteRequest, base: str) -> Step:
+        """Check and plan a write without storing it. Raises like `write`."""
+        require_well_formed(requester, request)
+        await require_valid([request])
+        planner = WritePlanner(
+            self._sender_ids, self._finder, requester, [request], _digest(requester, [request]), base
+        )
+        (step,) = await planner.plan()
+        await self._require_allowed(requester, [step])
+        return step
+
+    async def _require_allowed(self, requester: FhirRequester, steps: Sequence[Step]) -> None:
+        require_no_decision(steps)
+        require_no_stored_study(steps)
+        require_content_in_place(steps)
+        if isinstance(requester.scopes, RoleScopes):
+            await asyncio.to_thread(require_categories, requester.access, steps, self._table)
+
     @asynccontextmanager
     async def _lock_patients(self, patients: Collection[bytes]) -> AsyncIterator[None]:
         database = self._pending_writes.store.database
@@ -126,9 +149,7 @@ class ResourceWriter:
     async def _commit(
         self, requester: FhirRequester, steps: Sequence[Step], validations: Sequence[ValidatedResource | None]
     ) -> list[WriteResult]:
-        require_no_decision(steps)
-        if isinstance(requester.scopes, RoleScopes):
-            await asyncio.to_thread(require_categories, requester.access, steps, self._table)
+        await self._require_allowed(requester, steps)
         has_subject = any(planned_step.record and not planned_step.is_shared for planned_step in steps)
         changes = [
             (step, change)

@@ -21,6 +21,7 @@ from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import chart_holding
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.files.reading import ContentReader
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import covered_patients, covers_patient, require_patient
 from consilium.gateway.writes.filed_entries import FiledEntries
@@ -80,6 +81,7 @@ class PendingWrites:
         self.filed_entries: Final = FiledEntries(store, queue, clock_ms)
         self.filed_policy: FiledEntryPolicy | None = None
         """Without a policy, a filed entry is hidden until the ledger has it."""
+        self.content_reader: ContentReader | None = None
         self._database = store.database
         self._chain_id = chain_id
         self._gate = gate
@@ -322,6 +324,10 @@ class PendingWrites:
             return CurrentVersion(patient, self.entry_of(missing_versions[0]), missing_versions[0])
         chart_versions = await self._versions_in(requester, chart, resource_type, resource_id)
         return CurrentVersion(patient, chart_versions[0]) if chart_versions else None
+
+    async def whole(self, requester: FhirRequester, entry: Entry) -> Entry:
+        """Return an entry with its files inline, so that a new version can keep them."""
+        return entry if self.content_reader is None else await self.content_reader.whole(requester, entry)
 
     async def _queued_version(self, resource_type: str, resource_id: str) -> CurrentVersion | None:
         accepted_versions = await self._database.query_grouped(

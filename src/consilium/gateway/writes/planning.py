@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from consilium.client.documents import listings
 from consilium.client.session import new_id
 from consilium.contracts.records import records, tombstones
 from consilium.formats.person_matching.check import check_people
@@ -43,6 +45,7 @@ REPEATS_MAX: Final = 8
 """An identical create is recognised as a retry until its resource has been changed or deleted this many times."""
 STEPS_AT_ONCE: Final = 64
 """The planner yields to other requests after this many steps."""
+_LISTED_FILE: Final = re.compile(rb'"Binary/[0-9a-f]{32}\.[0-9]+"')
 _RESULTS: Final = ("DiagnosticReport", "Observation")
 NOTHING_MATCHED: Final = (
     "Nothing was deleted, because no resource matched. If the resource did not come through this endpoint, add "
@@ -355,6 +358,29 @@ class WritePlanner:
             )
         elif not exists:
             step.status = 201
+        elif previous_version is not None and previous_version.entry.is_listed and request.method != "POST":
+            whole_entry = await self._pending_writes.whole(self._requester, previous_version.entry)
+            step.before = CurrentVersion(previous_version.patient, whole_entry, previous_version.accepted)
+        if request.method == "PUT":
+            await self._keep_files(step)
+
+    async def _keep_files(self, step: Step) -> None:
+        """Put back the files that an update names by the URLs of a listing, so that the new version is complete."""
+        if step.before is None or step.before.entry.deleted or not _LISTED_FILE.search(step.raw):
+            return
+        entry = step.before.entry
+
+        def restore() -> None:
+            files = listings.files_in(entry.record, listings.parse_object(entry.original))
+            step.value = listings.with_files(step.value, files)
+            step.raw = encode(step.value)
+
+        await asyncio.to_thread(restore)
+        if any(url not in entry.original for url in _LISTED_FILE.findall(step.raw)):
+            raise HttpError(
+                "gateway.stale", "an attachment's URL is not that of the newest version", CONFLICT
+            )
+        await self._load_names([step])
 
     def _is_own(self, version: CurrentVersion) -> bool:
         """Return whether this institution may change a resource. It may change the resources that it authored, and the
@@ -483,7 +509,8 @@ class WritePlanner:
                 and not previous_version.entry.deleted
                 and not step.moves
             ):
-                original = _original_resource(previous_version.entry.original)
+                entry = previous_version.entry
+                original = _original_resource(b"" if entry.is_listed else entry.original)
                 is_same = has_same_content(served_form(step), previous_version.entry.resource, original)
                 step.record = b"" if is_same or has_same_content(step.value, original) else step.record
         for step in (planned_step for planned_step in self._steps if planned_step.record):

@@ -35,6 +35,7 @@ class WriteRequest:
             that reuses the URN or the resource's id cannot be mistaken for a new version.
         returns_resource: Whether the response may need the resource. If not, the result may have only its version.
         right_patient: The account to which staff move the misfiled resource, or None for any other write.
+        has_new_content: Whether the gateway itself stores the content records that the resource names.
     """
 
     method: str
@@ -52,6 +53,7 @@ class WriteRequest:
     keeps_urn: bool = True
     returns_resource: bool = True
     right_patient: bytes | None = None
+    has_new_content: bool = False
 
 
 @dataclass(frozen=True, slots=True)

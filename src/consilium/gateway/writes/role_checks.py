@@ -7,7 +7,9 @@ from typing import Any
 
 from consilium.appkit.policy.access import Access
 from consilium.appkit.policy.operations import OperationClass
+from consilium.client.content_ids import content_ids_in
 from consilium.contracts.kernel.classes import CLASSES, GENERAL
+from consilium.formats.dicom.layout import batches_of
 from consilium.gateway.writes.steps import Step
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import has_author_choice
@@ -51,6 +53,37 @@ def require_no_decision(steps: Sequence[Step]) -> None:
         if (step.deletes or step.record) and step.before and is_reserved(step.before.entry.resource):
             raise Refused(
                 "policy.denied", "only a prescriber can replace a medication decision, by making another"
+            )
+
+
+def require_content_in_place(steps: Sequence[Step]) -> None:
+    """Raise Refused `gateway.bad_request` if a write would give a resource other readers than its content records."""
+    for step in steps:
+        if not step.record or step.request.has_new_content or not content_ids_in(step.raw):
+            continue
+        if step.before is None or step.before.entry.deleted:
+            is_in_place = step.kind != "Binary"
+        else:
+            is_in_place = not step.moves and _protection(step.value) == _protection(
+                step.before.entry.resource
+            )
+        if not is_in_place:
+            detail = f"{step.kind}: stored content keeps its patient and its labels; upload it again to change them"
+            raise Refused("gateway.bad_request", detail)
+
+
+def _protection(resource: Mapping[str, Any]) -> tuple[object, ...]:
+    return resource.get("meta", {}).get("security"), resource.get("securityContext"), resource.get("_data")
+
+
+def require_no_stored_study(steps: Sequence[Step]) -> None:
+    """Raise Refused `policy.denied` if a write changes or moves a study, whose images would not follow it."""
+    for step in steps:
+        previous = step.before.entry if step.record and step.before else None
+        if previous is not None and previous.type == "ImagingStudy" and batches_of(previous.resource):
+            raise Refused(
+                "policy.denied",
+                "a study with images cannot be changed or moved: delete it, and send the corrected images again",
             )
 
 

@@ -23,6 +23,7 @@ from consilium.formats.fhir import definitions
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.files.uploads import UPLOADS, is_raw_upload
 from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
@@ -98,6 +99,9 @@ class _WriteHandler:
         if request.method != hdrs.METH_DELETE:  # Do not read a body that the token may not send.
             require_scope(requester, SCOPE_LETTERS[request.method], request.match_info["type"])
         format_of(request)  # Refuse an unsupported response format before anything is stored.
+        if is_raw_upload(request) and UPLOADS in request.app:
+            write_result = await request.app[UPLOADS].write(request, requester, _target(request))
+            return await self._respond(request, requester, _without_data(write_result))
         try:
             write_request = await _parse(request)
         except Refused as refusal:
@@ -214,7 +218,14 @@ async def _durability(requester: FhirRequester, record_id: bytes) -> list[dict[s
     ]
 
 
-async def _parse(request: web.Request) -> WriteRequest:
+def _without_data(write_result: WriteResult) -> WriteResult:
+    if (entry := write_result.entry) is None:
+        return write_result
+    resource = {name: value for name, value in entry.resource.items() if name != "data"}
+    return replace(write_result, entry=replace(entry, resource=resource, body=b""))
+
+
+def _target(request: web.Request) -> WriteRequest:
     method, resource_id = request.method, request.match_info.get("id", "")
     criteria = [name for name in request.query if name == "_id" or not name.startswith("_")]
     if resource_id and criteria:
@@ -229,7 +240,11 @@ async def _parse(request: web.Request) -> WriteRequest:
     else:
         condition = None if resource_id else request.rel_url.raw_query_string or None
     version = None if method == hdrs.METH_POST else incoming.expected_version(request)
-    write_request = WriteRequest(method, request.match_info["type"], resource_id, condition, version)
+    return WriteRequest(method, request.match_info["type"], resource_id, condition, version)
+
+
+async def _parse(request: web.Request) -> WriteRequest:
+    method, write_request = request.method, _target(request)
     if method == hdrs.METH_DELETE:
         return write_request
     if method == hdrs.METH_PATCH:

@@ -44,6 +44,7 @@ class RecordWithdrawer:
                     patient=identity,
                     record_ids=[record_id],
                     identifier=erasure_id,
+                    keeps_binaries=True,
                 )
             except Refused as refusal:
                 if refusal.code not in _DONE:

@@ -19,6 +19,7 @@ import msgspec
 
 from consilium.client.documents import export_format as layout
 from consilium.client.documents.export_format import Entry, Index, bundles_of, resource_bytes
+from consilium.client.documents.listings import LISTING_TYPE
 from consilium.client.documents.package_files import PackageFiles
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.charts.export_verification import FILE_BYTES_MAX
@@ -84,7 +85,7 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
             for part in parts_of(Chart(None, "", positions), spool):
                 input_files.parts.append(Part(outcome.path, digest_of(part, spool), chart, spool, part))
     for entry in index.records:
-        if (reason := _skip_reason(entry)) is not None:
+        if (reason := _skip_reason(entry)) is not None and entry.media_type != LISTING_TYPE:
             input_files.outcomes.append(Outcome(folder / entry.file, FORM))
             input_files.outcomes[-1].left_out.add(Problem("bundle.malformed", "", reason))
     return input_files

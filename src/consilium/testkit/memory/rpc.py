@@ -223,6 +223,10 @@ class MemoryRpcClient:
         self._called("put_envelopes")
         return await self.service.put_envelopes(envelopes)
 
+    async def envelope_range(self, digest: bytes, start: int, end: int) -> bytes:
+        """Return a part of a stored envelope."""
+        return (await self.get_envelope(digest))[start:end]
+
     async def get_envelope(self, digest: bytes) -> bytes:
         self._called("get_envelope")
         return await self.service.get_envelope(digest)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -133,6 +134,11 @@ class Caller:
         return {"Authorization": f"Bearer {self.token}"} if self.token else {}
 
     async def _send(self, method: str, path: str, headers: Mapping[str, str], **options: Any) -> Reply:
+        if (
+            isinstance(body := options.get("data"), bytes)
+            and len(body) > aiohttp.payload.TOO_LARGE_BYTES_BODY
+        ):
+            options["data"] = io.BytesIO(body)
         url = path if path.startswith("http") else self.institution.gateway_url + path
         async with self._http.request(
             method, url, headers=headers, allow_redirects=False, **options

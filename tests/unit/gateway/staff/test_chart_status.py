@@ -9,9 +9,11 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network.history import events_of
 from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload, import_records
 from consilium.client.session import Session
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel.classes import RESTRICTED
@@ -188,16 +190,18 @@ async def test_lost_records_are_not_reported_as_an_outage(care: MemoryNetwork, c
         )
 
 
-async def test_a_record_too_large_for_the_chart_is_listed_in_the_chart_status(
-    care: MemoryNetwork, monkeypatch
-) -> None:
-    large = await record(care, care.petra)
+@pytest.mark.integration
+async def test_a_large_record_is_part_of_the_chart(care: MemoryNetwork) -> None:
+    binary = b'{"resourceType":"Binary","contentType":"image/png","data":"%b"}' % (b"A" * 2**22)
+    payload = Payload(binary, HeaderFields("Binary", "", "application/fhir+json"))
+    imported = await import_records(care.north, care.petra.identity, [payload])
     await permit(care, care.petra)
-    monkeypatch.setattr("consilium.client.operations.charts.charts.WHOLE_BYTES_MAX", 16)
-    async with portal(care, charts_of(care), care.south) as call:
+    charts = charts_of(care)
+    async with portal(care, charts, care.south) as call:
         opened = await call(automated=False)
-        assert [one["record"] for one in opened["large"]] == [large.hex()]
-        assert not opened["incomplete"]
+    assert (opened["large"], opened["incomplete"]) == ([], False)
+    chart = await charts.open(FhirRequester(care.south), care.petra.identity)
+    assert tuple(entry.record for entry in chart if entry.is_listed) == imported.records
 
 
 async def test_the_portal_learns_that_records_are_still_arriving(care: MemoryNetwork, monkeypatch) -> None:

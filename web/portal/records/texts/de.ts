@@ -37,8 +37,6 @@ export default {
   "source.withheld.link": "Dieser Link zeigt nur die Arten von Unterlagen, die dafür ausgewählt wurden. Etwaige andere werden zurückgehalten.",
   "source.withheld.representative": "Fehlt Ihnen ein Arztbrief? Geschützte Dokumente und sensible Unterlagen werden für Sorgeberechtigte zurückgehalten.",
   "source.withheld.representative.how": "Manche Briefe und Notizen bleiben geschützt, bis die verfassende Einrichtung sie freigibt. Bitten Sie das Krankenhaus oder die Praxis, den Brief als allgemein freizugeben. Dazu genügt dort ein Klick, und der Brief erscheint dann hier. Unterlagen zu sensiblen Themen bleiben privat. Fragen Sie dazu die behandelnde Person.",
-  "source.large": "{who} hat am {date} eine große Datei hinzugefügt, die noch nicht geladen ist.",
-  "source.large.load": "Datei laden",
 
   "request.scope.elsewhere": "Einrichtungen können Unterlagen haben, die nicht in diesem Netzwerk sind.",
   "request.scope.general": "Sie dürfen die allgemeinen Unterlagen lesen. Etwaige geschützte Dokumente und sensible Kategorien werden zurückgehalten.",
@@ -96,6 +94,8 @@ export default {
 
   "document.untitled": "Dokument",
   "document.loading": "Das Dokument wird geöffnet …",
+  "document.large": "Diese Datei ist mit {size} zu groß für die Anzeige. Speichern Sie sie, um sie in einem anderen Programm zu öffnen.",
+  "document.load": "Datei laden",
   "document.save": "Datei speichern",
   "document.page": "Seite {number} von {total}",
   "document.comment": "Kommentar: {text}",

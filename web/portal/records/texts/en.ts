@@ -37,8 +37,6 @@ export default {
   "source.withheld.link": "This link shows only the kinds of records that the patient chose. Any others are withheld.",
   "source.withheld.representative": "Are you missing a letter? Restricted documents and sensitive records are withheld from guardians.",
   "source.withheld.representative.how": "Some letters and notes stay restricted until their author releases them. Ask the hospital or practice that wrote the letter to release it as general. That takes them one click, and the letter then appears here. Records about sensitive topics stay private, so ask the treating clinician about those.",
-  "source.large": "{who} added a large file on {date}, which has not been loaded.",
-  "source.large.load": "Load the file",
 
   "request.scope.elsewhere": "Institutions may hold records that are not in this network.",
   "request.scope.general": "You may read the general records. Any restricted documents and sensitive categories are withheld.",
@@ -96,6 +94,8 @@ export default {
 
   "document.untitled": "Document",
   "document.loading": "Opening the document …",
+  "document.large": "This file has {size}, which is too much to show here. Save it to open it in another program.",
+  "document.load": "Load the file",
   "document.save": "Save the file",
   "document.page": "Page {number} of {total}",
   "document.comment": "Comment: {text}",

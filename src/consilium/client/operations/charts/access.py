@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, overload
 
 from consilium.client.certified_state import CertifiedState, judge_all
+from consilium.client.content_ids import is_listing
 from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes, records as sealing
 from consilium.client.crypto.envelope import Context, SignedHeader, parse_anchored
@@ -100,7 +101,7 @@ class Asked:
 class Opened:
     """A decrypted record. `written` gives the author's authorisation to write to this chart and whether that is
     confirmed, or None if the network did not yet require one. `evidence` is None unless the request has
-    `with_evidence`.
+    `with_evidence`. With `is_listed`, `payload` is only a large record's listing (`documents.listings`).
     """
 
     record: bytes
@@ -108,6 +109,7 @@ class Opened:
     header: SignedHeader
     written: writing.Written | None = None
     evidence: Evidence | None = None
+    is_listed: bool = False
 
     @property
     def notice(self) -> str | None:
@@ -823,7 +825,12 @@ async def _decrypt_released(
     withheld = _unreleased_records(access_request, valid_responses, refusals)
     decryption_inputs: list[_DecryptionInput] = []
     for record_id, (record, verdict_index) in allowed_records.items():
-        is_wanted = access_request.wanted_ids is None or record_id in access_request.wanted_ids
+        if access_request.wanted_ids is not None:
+            is_wanted = record_id in access_request.wanted_ids
+        else:
+            is_wanted = bool(access_request.decision.verdicts[verdict_index].records) or not is_listing(
+                record_id
+            )
         if not is_wanted or not any(record_id in response.partials for response in valid_responses):
             continue
         key = await ledger_cache.key(record)
@@ -956,7 +963,10 @@ def _unreleased_records(
         verdict_failure = next((failure for failure in failures if failure.record is None), None)
         if verdict.records is None:
             failures_by_record = {
-                failure.record: failure for failure in failures if failure.record is not None
+                failure.record: failure
+                for failure in failures
+                if failure.record is not None
+                and (access_request.wanted_ids is None or failure.record in access_request.wanted_ids)
             }
             withheld += [
                 failure for record_id, failure in failures_by_record.items() if record_id not in released_ids

@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from consilium.client.content_ids import is_listing
+from consilium.client.documents import listings
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import (
     COPIED_POLL_S,
@@ -42,7 +44,7 @@ else:
 Custodians = RpcClient | Sequence[RpcClient]
 """One custodian's node or several. The session's node relays to the others if a record needs more."""
 SLICE_RECORDS: Final = access.RECORDS_PER_REQUEST_MAX
-WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
+WHOLE_BYTES_MAX: Final = listings.WHOLE_BYTES_MAX
 """The largest envelope that is decrypted in memory if the caller can stream larger ones to files."""
 WITHHELD_SLICES_MAX: Final = 4
 """Reading stops after this many consecutive slices in which every allowed record was withheld, because the custodian
@@ -388,11 +390,13 @@ async def _read_account(
     decisions: Decisions,
     with_files: bool,
 ) -> AsyncIterator[Slice]:
-    record_lines = await records_of(session.rpc, patient)
+    record_lines = await records_of(session.rpc, patient, with_parts=with_files)
     listed_lines = [
         line
         for line in record_lines
-        if line.visible and (include_hidden or line.written is None or not line.written.is_hidden)
+        if line.visible
+        and not is_listing(line.record)
+        and (include_hidden or line.written is None or not line.written.is_hidden)
     ]
     # A record is outdated even if its correction is in another compartment.
     current_lines = listed_lines if include_superseded else newest_lines(record_lines, listed_lines)

@@ -38,6 +38,7 @@ from consilium.client.operations.charts import (
 )
 from consilium.client.operations.charts.export_verification import statuses_of
 from consilium.client.operations.network.history import ConsentLine, consents_of, in_parts, records_of
+from consilium.client.operations.records.parts import parts_of
 from consilium.client.operations.records.records import class_map_from, general_compartment
 from consilium.client.rpc.disclosure_log import DataItem, json_value
 from consilium.client.session import Session
@@ -256,7 +257,9 @@ class _Exporter:
 
     async def _records_in_scope(self, selected_ids: Sequence[bytes] | None) -> list[bytes]:
         """Return the records in the export's scope. Each comes with its corrections, which prove its status."""
-        lines_by_record = {line.record: line for line in await records_of(self._session.rpc, self._patient)}
+        lines_by_record = {
+            line.record: line for line in await records_of(self._session.rpc, self._patient, with_parts=True)
+        }
         included_ids = set(lines_by_record)
         if not self._is_own:
             general_id, *_ = await general_compartment(self._session, self._patient)
@@ -268,7 +271,7 @@ class _Exporter:
                 raise Refused(
                     "cli.bad_value", f"record {unknown_ids[0].hex()} is not among those that you can export"
                 )
-            included_ids = set(selected_ids)
+            included_ids &= {*selected_ids, *await parts_of(self._session, self._patient, selected_ids)}
         unvisited = list(included_ids)
         while unvisited:
             line = lines_by_record[unvisited.pop()]

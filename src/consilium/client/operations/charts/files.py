@@ -22,8 +22,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.content_ids import listing_id
 from consilium.client.continuations import standing_of
-from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, HeaderFields, SignedHeader
+from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, HeaderFields, Seals, SignedHeader
 from consilium.client.crypto.record_streams import (
     PREVIEW_BYTES,
     Evidence,
@@ -37,8 +38,8 @@ from consilium.client.custody import institutions, resharing, routing
 from consilium.client.custody.encrypted_files import Note, Sealer, StagedFile, envelope_bytes, fingerprint
 from consilium.client.custody.partial_files import PartFile, part_bytes
 from consilium.client.custody.quorum_request import ConcurrentRequests
-from consilium.client.custody.record_keys import RecordKey
-from consilium.client.documents import part2_notice
+from consilium.client.custody.record_keys import RangeSource, RecordKey
+from consilium.client.documents import listings, part2_notice
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.charts.decisions import ENDED, KeptDecisions
@@ -51,7 +52,6 @@ from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.records import records
-from consilium.contracts.registry import operation
 from consilium.contracts.writing import writing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -109,6 +109,18 @@ class ReleasedKey(NamedTuple):
     key: RecordKey
     signature: bytes
     custodians: list[RpcClient]
+
+    def sources(self, asked: Asked) -> list[RangeSource]:
+        """Return a source of the envelope's ranges for each custodian."""
+
+        async def read_range(custodian: RpcClient, start: int, end: int) -> bytes:
+            record_id = self.key.context.record
+            async with open_record(
+                custodian, asked.transaction, record_id, self.signature, start, end
+            ) as download:
+                return b"".join([piece async for piece in download.pieces])
+
+        return [partial(read_range, custodian) for custodian in self.custodians]
 
 
 class _Source(NamedTuple):
@@ -182,12 +194,12 @@ async def send(
         (session.chain_id, author.institution, destination.point, codec.encode(header_fields))
     )
 
-    def sealer(record_id: bytes) -> Sealer:
+    def sealer(record_id: bytes, fields: HeaderFields = header_fields) -> Sealer:
         context = Context(
             session.chain_id, record_id, destination.compartment, destination.epoch, author.institution
         )
         return lambda pieces, length: seal_pieces(
-            pieces, length, context, destination.point, author.keys, destination.custodians, header_fields
+            pieces, length, context, destination.point, author.keys, destination.custodians, fields
         )
 
     with await asyncio.to_thread(StagedFile, source, scratch or source.parent) as staged_file:
@@ -206,23 +218,21 @@ async def send(
         committed = await _anchored(session, resume_state)
         if committed is None:
             await _upload(rpc, resume_state.digest, staged_file, progress)
-            body = records.AnchorRecord(
-                record=resume_state.record,
-                compartment=destination.compartment,
-                also=list(destination.also),
-                epoch=destination.epoch,
-                bundle=resume_state.bundle,
-                position=0,
-                count=1,
-                anchor=resume_state.anchor,
-                envelope=resume_state.digest,
-            )
+            seals_by_record = {resume_state.record: Seals(resume_state.digest, resume_state.anchor)}
+            if listings.is_large(size) and "json" not in header_fields.media_type:  # JSON may be a resource.
+                listing = listings.file_listing(resume_state.record, header_fields, size)
+                seal_listing = sealer(listing_id(resume_state.record), listings.listing_header(header_fields))
+                listing_pieces, listing_seals = seal_listing(iter([listing]), len(listing))
+                await rpc.put_envelopes([b"".join(listing_pieces)])
+                seals_by_record[listing_id(resume_state.record)] = listing_seals()
 
             async def save_transaction(signed_transaction: Verified[Transaction]) -> None:
                 await asyncio.to_thread(staged_file.save_transaction, resume_state, signed_transaction.id)
 
             committed = await session.submit(
-                [operation("records.anchor", body)], certified=True, keep=save_transaction
+                destination.anchors(resume_state.bundle, seals_by_record),
+                certified=True,
+                keep=save_transaction,
             )
         await asyncio.to_thread(staged_file.delete)
         return SentFile(resume_state.record, size, resume_state.digest, committed.id, committed.height)

@@ -20,6 +20,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.content_ids import content_ids_in
 from consilium.client.crypto import records as sealing
 from consilium.client.crypto.envelope import Context, HeaderFields, verify_anchor
 from consilium.client.linking.accounts import as_patient
@@ -159,6 +160,10 @@ async def move(
             raise Refused("records.same_place", record.hex())
         await _require_no_hold(session, original)
         decrypted_record = await _open(session, original, wallet, custodians)
+        if content_ids_in(decrypted_record.payload):
+            raise Refused(
+                "cli.bad_value", f"record {record.hex()} has stored content; erase it and upload it again"
+            )
         now_ms = await session.tip_ms()
         original_reference = (
             (RECORD_SYSTEM, record)
@@ -370,6 +375,7 @@ async def _erase(
             patient=original.patient,
             record_ids=[original.identifier],
             identifier=erasure_id,
+            keeps_binaries=True,
         )
         return verdict
     if erasure is None:  # the other party (patient or author) already erased it

@@ -18,6 +18,7 @@ from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context, parse_anchored
 from consilium.client.crypto.records import open_parsed
+from consilium.client.custody.record_keys import RecordKey
 from consilium.client.operations.charts.access import Fetched, Opened, Withheld, withheld_refusal
 from consilium.client.operations.network.history import in_parts, records_of
 from consilium.client.operations.records.corrections import newest_lines
@@ -76,6 +77,7 @@ async def read_own(
     *,
     older: bool = False,
     partial: bool = False,
+    large_keys: list[RecordKey] | None = None,
 ) -> Fetched:
     """Read the records that a practitioner's institution wrote about a patient, even if the ledger is unavailable.
 
@@ -86,6 +88,7 @@ async def read_own(
         record_ids: The records to read. The default is all.
         older: Whether to include superseded versions of corrected records.
         partial: Whether to list unreadable records as withheld instead of raising.
+        large_keys: If given, a record of over 4 MiB is left out of the result, and its key is appended here.
 
     Returns:
         The decrypted records.
@@ -99,7 +102,7 @@ async def read_own(
         lines = await records_of(session.rpc, patient)
         own_lines = [line for line in lines if line.visible and not line.erased and line.author == employer]
         record_ids = [line.record for line in (own_lines if older else newest_lines(lines, own_lines))]
-    outcomes = await _Reader(session, purpose, patient, employer).read(record_ids)
+    outcomes = await _Reader(session, purpose, patient, employer, large_keys).read(record_ids)
     fetched_records = Fetched(
         tuple(outcome for outcome in outcomes if isinstance(outcome, Opened)),
         tuple(outcome for outcome in outcomes if isinstance(outcome, Withheld)),
@@ -182,16 +185,24 @@ async def _institution(node: RpcClient) -> bytes:
 class _Reader:
     """Reads one patient's records page by page. It decrypts each page while the node prepares the next."""
 
-    def __init__(self, session: Session, purpose: str, patient: bytes, employer: bytes) -> None:
+    def __init__(
+        self,
+        session: Session,
+        purpose: str,
+        patient: bytes,
+        employer: bytes,
+        large_keys: list[RecordKey] | None = None,
+    ) -> None:
+        self._large_keys = large_keys
         self._session = session
         self._purpose = purpose
         self._patient = patient
         self._employer = employer
         self._has_pages = True
         """False once the node has turned out to be of an earlier release, which lacks `readings.page`."""
-        self._outcomes: dict[bytes, Opened | Withheld] = {}
+        self._outcomes: dict[bytes, Opened | Withheld | None] = {}
 
-    async def read(self, record_ids: Sequence[bytes]) -> list[Opened | Withheld]:
+    async def read(self, record_ids: Sequence[bytes]) -> list[Opened | Withheld | None]:
         batches = deque(
             record_ids[start : start + RECORDS_MAX] for start in range(0, len(record_ids), RECORDS_MAX)
         )
@@ -264,6 +275,13 @@ class _Reader:
             try:
                 entry = records.RECORDS.decode(value.entry)
                 written = None if value.written is None else writing.WRITTEN.decode(value.written)
+                if value.beginning is not None and self._large_keys is not None:
+                    context = Context(
+                        self._session.chain_id, record_id, entry.compartment, entry.epoch, entry.author
+                    )
+                    self._large_keys.append(RecordKey.of(context, entry, data_key, value.beginning))
+                    self._outcomes[record_id] = None
+                    continue
                 envelope = value.envelope or await self._session.rpc.get_envelope(entry.envelope)
             except Refused as refusal:
                 self._withhold(record_id, refusal)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.content_ids import is_content, is_listing, listing_id
 from consilium.client.continuations import chain_links, standings
 from consilium.client.events import EventCursor, events_of as events_of
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
@@ -58,7 +59,7 @@ class RecordLine:
     erased; it then cannot be read. `written` is the basis for writing it, or None if the network did not yet
     require one or the bundle is incomplete. `later` is the record that corrects it, if any. `also` lists the
     compartments of its further categories. `is_placeholder` means that it is not a real version, and only links
-    the version before it to `later`.
+    the version before it to `later`. `has_listing` means that a small record describes this large one.
     """
 
     record: bytes
@@ -76,6 +77,7 @@ class RecordLine:
     later: bytes | None = None
     also: tuple[bytes, ...] = ()
     is_placeholder: bool = False
+    has_listing: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,7 +249,7 @@ async def said_last(
     return last_payload
 
 
-async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
+async def records_of(rpc: RpcClient, subject: bytes, *, with_parts: bool = False) -> list[RecordLine]:
     """Return a patient's records, or those that an institution authored.
 
     Confirmed records come first, then unconfirmed ones, then those that the patient hid. Each group is oldest first.
@@ -255,6 +257,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
     Args:
         rpc: The client for a node.
         subject: The id of the patient or the authoring institution.
+        with_parts: Whether to include listings and content records, which belong to other records.
 
     Returns:
         One entry for each record, including erased and incomplete ones, whose `visible` is False.
@@ -324,7 +327,34 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
         summaries = _with_chains_joined(summaries, corrections_by_record, records_by_patient)
     if corrections_by_record:
         summaries = _with_inherited_standing(summaries)
+    summaries = summaries if with_parts else without_parts(summaries)
     return sorted(summaries, key=lambda record_summary: writing.confirmation_rank(record_summary.written))
+
+
+def without_parts(lines: Sequence[RecordLine]) -> list[RecordLine]:
+    """Leave out the listings and content records.
+
+    Args:
+        lines: Some of a patient's records.
+
+    Returns:
+        The other records, with `has_listing` set.
+    """
+    listings = {line.record: line for line in lines if is_listing(line.record)}
+
+    def has_listing(line: RecordLine) -> bool:
+        listing = listings.get(listing_id(line.record))
+        return (
+            listing is not None
+            and listing.visible
+            and (listing.author, listing.bundle) == (line.author, line.bundle)
+        )
+
+    return [
+        replace(line, has_listing=True) if listings and has_listing(line) else line
+        for line in lines
+        if line.record not in listings and not is_content(line.record)
+    ]
 
 
 def _with_inherited_standing(record_summaries: Sequence[RecordLine]) -> list[RecordLine]:

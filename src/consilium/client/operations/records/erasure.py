@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -21,6 +22,7 @@ from consilium.client.operations.records.erasure_certificate import (
     encode_certificate,
     recipients_of,
 )
+from consilium.client.operations.records.parts import parts_of
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
 from consilium.contracts.custody import erasure_restoration, guardian_erasure
@@ -55,11 +57,12 @@ async def request(
     compartment: bytes | None = None,
     epoch: int | None = None,
     identifier: bytes | None = None,
+    keeps_binaries: bool = False,
 ) -> tuple[erasure_types.ErasureVerdict, Committed]:
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
-    The erasure of a record covers all its versions. If they fill several chains on the ledger, each further chain
-    gets an erasure of its own, which `contest` and `carry_out` include. It reaches no linked account, so call
+    The erasure of a record covers all its versions and its large files (`parts`). What does not fit into one erasure
+    gets further ones, which `contest` and `carry_out` include. It reaches no linked account, so call
     `charts.person_of` first to list those.
 
     Args:
@@ -70,6 +73,7 @@ async def request(
         compartment: The compartment to erase.
         epoch: The last epoch of the compartment to erase. The default is the current one.
         identifier: The erasure's id. The default is a random one.
+        keeps_binaries: Whether to keep the Binaries of a document, because its copy still refers to them.
 
     Returns:
         The verdict and the committed transaction. The verdict lists anything that legal holds retain, which is not
@@ -93,6 +97,9 @@ async def request(
         epoch=epoch,
         basis=basis,
     )
+    if body.records:
+        part_ids = await parts_of(session, body.patient, body.records, with_binaries=not keeps_binaries)
+        body = await _with_parts(session, body, body.records + part_ids)
     for further_erasure_id, first_record_id in (
         await _further_chains(session, body.erasure, body.patient, body.records)
     ).items():
@@ -102,6 +109,25 @@ async def request(
             )
             await session.submit([operation("erasure.request", further_body)])
     return _verdict(await session.submit([operation("erasure.request", body)], certified=True))
+
+
+async def _with_parts(
+    session: Session, body: erasure_types.RequestErasure, all_ids: list[bytes]
+) -> erasure_types.RequestErasure:
+    """Add the records' parts to a request, and request further erasures for those that do not fit."""
+    size = erasure_types.RECORDS_PER_ERASURE_MAX
+    for start in range(size, len(all_ids), size):
+        further_id = _parts_erasure_id(body.erasure, start // size)
+        if await session.state(erasure_types.ERASURES, further_id) is None:
+            further_body = msgspec.structs.replace(
+                body, erasure=further_id, records=all_ids[start : start + size]
+            )
+            await session.submit([operation("erasure.request", further_body)])
+    return msgspec.structs.replace(body, records=all_ids[:size])
+
+
+def _parts_erasure_id(erasure_id: bytes, number: int) -> bytes:
+    return hashlib.sha256(erasure_id + number.to_bytes(4, "big")).digest()[: len(erasure_id)]
 
 
 async def _further_chains(
@@ -144,6 +170,10 @@ async def _further_pending(session: Session, erasure_id: bytes) -> list[bytes]:
         if erasure_state is None
         else list(await _further_chains(session, erasure_id, erasure_state.patient, erasure_state.records))
     )
+    for number in itertools.count(1):
+        if await session.state(erasure_types.ERASURES, _parts_erasure_id(erasure_id, number)) is None:
+            break
+        further_ids.append(_parts_erasure_id(erasure_id, number))
     further_states = await session.states(erasure_types.ERASURES, further_ids) if further_ids else []
     return [
         further_id

@@ -11,12 +11,13 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
-from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.content_ids import listing_id
+from consilium.client.crypto.envelope import Context, HeaderFields, Seals
 from consilium.client.crypto.group import expect_multiplications
 from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
@@ -24,8 +25,8 @@ from consilium.client.crypto.wallet_shares import encrypt_wallet_shares
 from consilium.client.custody import placement
 from consilium.client.custody.deposit_batches import DEPOSITS_PER_CALL_MAX, Deposit, deposit_together
 from consilium.client.custody.fanout import Vaults, send_to_all
-from consilium.client.documents import part2_notice
-from consilium.client.operations.records.writing import announce_corrections
+from consilium.client.documents import listings, part2_notice
+from consilium.client.operations.records.writing import announce_corrections, lacks_reason
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id, slices
 from consilium.client.wallet import KeptCompartment, Wallet
@@ -116,6 +117,26 @@ class Place(NamedTuple):
     epoch: int
     point: bytes
     custodians: tuple[bytes, ...]
+
+    def anchors(self, bundle_id: bytes, seals_by_record: Mapping[bytes, Seals]) -> list[Operation]:
+        """Build the operations that anchor these stored envelopes here, as one bundle."""
+        return [
+            operation(
+                "records.anchor",
+                records.AnchorRecord(
+                    record=record_id,
+                    compartment=self.compartment,
+                    also=list(self.also),
+                    epoch=self.epoch,
+                    bundle=bundle_id,
+                    position=position,
+                    count=len(seals_by_record),
+                    anchor=seals.anchor,
+                    envelope=seals.digest,
+                ),
+            )
+            for position, (record_id, seals) in enumerate(seals_by_record.items())
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -428,6 +449,18 @@ async def import_records(
         session, patient, payloads, class_map, unsorted=unsorted, map_is_verified=map_is_verified
     )
     bundle = bundle or new_id()
+    given_count = len(payloads)
+    # A bundle of corrections inherits its standing only if it has no other record.
+    if any(listings.is_large(len(payload.raw)) for payload in payloads) and not (
+        closing is not None and await lacks_reason(session, (await author_of(session)).institution, patient)
+    ):
+        payloads = await asyncio.to_thread(_with_listings, payloads)
+        if anchored and (
+            begun := await session.state(records.BUNDLES, (await author_of(session)).institution, bundle)
+        ):
+            payloads = payloads[
+                : max(begun.count, given_count)
+            ]  # An earlier release began it without listings.
     total = 2 * len(payloads)
     sealed_records = await _encrypt_and_store(
         session,
@@ -475,11 +508,25 @@ async def import_records(
         patient=patient,
         compartment=general_id,
         bundle=bundle,
-        records=tuple(record_id for record_id, _ in sealed_records),
-        compartments=tuple(targets[_target_key(payload)].compartment for payload in payloads),
+        records=tuple(record_id for record_id, _ in sealed_records[:given_count]),
+        compartments=tuple(targets[_target_key(payload)].compartment for payload in payloads[:given_count]),
         transactions=tuple(transaction.id for transaction in committed_transactions),
         height=committed_transactions[-1].height,
     )
+
+
+def _with_listings(payloads: Sequence[Payload]) -> list[Payload]:
+    """Append a listing for each large resource, as far as the bundle has room."""
+    given_payloads, added_payloads = [], []
+    for payload in payloads:
+        record_id = payload.record or new_id()
+        given_payloads.append(replace(payload, record=record_id))
+        if listings.is_large(len(payload.raw)) and (
+            listing := listings.resource_listing(record_id, payload.raw)
+        ):
+            header = listings.listing_header(payload.header)
+            added_payloads.append(replace(payload, raw=listing, header=header, record=listing_id(record_id)))
+    return [*given_payloads, *added_payloads][: records.BUNDLE_RECORDS_MAX]
 
 
 async def empty_import(session: Session, patient: bytes) -> Imported:

@@ -18,6 +18,7 @@ from yarl import URL
 from consilium.appkit.policy.operations import OperationClass
 from consilium.gateway.app.workers.messages import WorkerAddress
 from consilium.gateway.app.workers.reports import combined_health, combined_metrics
+from consilium.gateway.files.uploads import is_raw_upload
 from consilium.gateway.rest.addresses import is_from_worker, route_of
 from consilium.gateway.rest.authentication import TokenResolver, bearer
 from consilium.gateway.rest.metadata import HEALTH
@@ -153,6 +154,8 @@ def _is_forwarded(request: web.Request) -> bool:
     return (
         route_class(request.app, request.match_info.route) in FORWARDED_CLASSES
         and not options_of(request).application
+        and not request.path.startswith("/dicomweb/")
+        and not is_raw_upload(request)
         and request.headers.get(hdrs.CONTENT_ENCODING, "identity").lower() in CONTENT_CODINGS
         and (request.content_length or 0) <= BODY_BYTES_MAX
     )

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from consilium.client.content_ids import listing_id
 from consilium.client.session import Session
 from consilium.contracts.access import access
 from consilium.contracts.access.consent import CONSENTS
@@ -91,7 +92,8 @@ class ExportPolicy:
         has_compartments = any(verdict.records is None for verdict, _ in consents)
         record = await self._session.state(RECORDS, record_id) if has_compartments else None
         for verdict, period in consents:
-            if record_id in (verdict.records or ()) or (record and access.opens(verdict, record, record_id)):
+            is_named = not {record_id, listing_id(record_id)}.isdisjoint(verdict.records or ())
+            if is_named or (record and access.opens(verdict, record, record_id)):
                 return period
         return None
 
