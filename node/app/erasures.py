@@ -7,7 +7,15 @@ from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
-from consilium.database import Database, care_relationships, following, inbox, recorded_deaths, referrals
+from consilium.database import (
+    Database,
+    care_relationships,
+    following,
+    imaging,
+    inbox,
+    recorded_deaths,
+    referrals,
+)
 from consilium.gateway.writes.store import WriteStore
 from consilium.ingest import identity_erasure
 from consilium.node.app.retention_expiry import retention_ends
@@ -47,7 +55,7 @@ def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
         return record is not None and records.is_erased(chain.state, record)
 
     WriteStore(database).erase_versions(patient, is_erased)
-    stores = (care_relationships, following, inbox, recorded_deaths, referrals)
+    stores = (care_relationships, following, imaging, inbox, recorded_deaths, referrals)
     for store in stores:
         database.prepare(store.SCHEMA)
     with database.write() as transaction:

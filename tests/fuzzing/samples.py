@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from consilium.gateway.rest.dicomweb_paths import DICOMWEB_READS
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.testkit.synthetic.studies import STOW_TYPE, generate_study, stow_body, study_uid
 from tests.fuzzing.client import FORM, Client
 from tests.fuzzing.hospital import SERVICE, Request
 from tests.unit.formats.care_plans.examples import applied, cycles
@@ -62,6 +64,29 @@ def resources(patient: str) -> list[dict[str, Any]]:
         | {"scope": concept("http://terminology.hl7.org/CodeSystem/consentscope", "patient-privacy")}
         | {"category": [concept("http://loinc.org", "59284-0")], "policy": [{"uri": "urn:policy"}]}
         | {"provision": {"type": "permit", "period": period, "dataPeriod": period}},
+    ]
+
+
+def image_paths(seed: int) -> list[str]:
+    """Return a path for each reading route of DICOMweb, about the first image of a generated study."""
+    uid = study_uid(seed)
+    names = {"study": uid, "series": f"{uid}.1", "instance": f"{uid}.1.1", "frames": 1, "tag": "7FE00010"}
+    return [route.removeprefix("GET ").format(**names) for route in DICOMWEB_READS]
+
+
+def image_requests(patient: str, user: str) -> list[Request]:
+    """Return requests that store a study, and read it in every way."""
+    body = b"".join(stow_body(generate_study({"id": patient}, size=8, seed=1)))
+    search = [("StudyDate", "20200101-"), ("includefield", "Rows"), ("limit", "5")]
+    picture = [("window", "40,400,linear"), ("viewport", "16,16,0,0,4,4"), ("quality", "50")]
+    return [
+        Request("POST", "/dicomweb/studies", body=body, content_type=STOW_TYPE, user=user),
+        *(
+            Request(
+                "GET", path, [("PatientID", patient), *(picture if "rendered" in path else search)], user=user
+            )
+            for path in image_paths(1)
+        ),
     ]
 
 
@@ -123,6 +148,7 @@ def requests(client: Client) -> list[Request]:
         Request("PUT", f"{plans_path}/reminders", body={"screening": False}, user=user),
         Request("GET", "/cds-services/care-plans/worklist", [("page", "0")], user=user),
         Request("PUT", "/apps/supply/products/09521001000031/storage", body={"min": 2, "max": 8}, user=user),
+        *image_requests(patient, user),
         Request("POST", "/fhir/Patient/$match", body=match, user=user),
         Request(
             "GET", "/fhir/Group/fuzzed/$export", export, headers={"Prefer": "respond-async"}, user=SERVICE

@@ -784,6 +784,15 @@ class GatewaySection(Section, frozen=True):
     audit_log_days: Annotated[
         int, Meta(ge=1, le=36_600, description="The number of days for which the audit log keeps an event.")
     ] = 2_192
+    viewer_url: Annotated[
+        str,
+        Meta(
+            pattern=r"^(https?://\S+)?$",
+            max_length=2_048,
+            description="The address of a study in the institution's own image viewer, to which the portal links. It "
+            "may contain `{study}` (the Study Instance UID), `{accession}` and `{patient}` (the account).",
+        ),
+    ] = ""
     escalation_minutes: Annotated[
         int,
         Meta(

@@ -41,6 +41,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.care_relationships",
     "consilium.database.following",
     "consilium.database.following_choices",
+    "consilium.database.imaging",
     "consilium.database.inbox",
     "consilium.database.referrals",
     "consilium.database.member_notices",

@@ -5,6 +5,31 @@ from typing import Final
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 
 AREAS: Final = {
+    "Images": {
+        "dicom.bad_key": CatalogueEntry(
+            "A parameter of the DICOMweb search is invalid.",
+            "Name an attribute by its keyword or its tag, and write dates as `20240305` or `20240101-20241231`.",
+        ),
+        "dicom.invalid": CatalogueEntry(
+            "The file is not a complete DICOM instance.",
+            "Export it again from its source as a DICOM Part 10 file.",
+        ),
+        "dicom.not_acceptable": CatalogueEntry(
+            "The gateway cannot provide the images in the requested format.",
+            'Retrieve the original files with `Accept: multipart/related; type="application/dicom"; '
+            "transfer-syntax=*`.",
+        ),
+        "dicom.not_installed": CatalogueEntry(
+            "DICOMweb needs pydicom, an optional extra that is not installed.",
+            "Run `pip install 'consilium[imaging]'`, or `pip install '.[imaging]'` in a clone, and restart the "
+            "gateway.",
+        ),
+        "dicom.unmatched_patient": CatalogueEntry(
+            "The images cannot be matched to exactly one registered patient.",
+            "Register the patient, or correct the Patient ID, name, birth date and sex in the archive. Then send the "
+            "study again.",
+        ),
+    },
     "Importing and recording": {
         "bundle.duplicate_key": CatalogueEntry(
             "A JSON object has a duplicate key. Different parsers could read different records from it.",

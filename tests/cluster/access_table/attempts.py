@@ -30,8 +30,16 @@ from consilium.contracts.writing import standing
 from consilium.database import open_database, staff_reads
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
+from consilium.testkit.synthetic.studies import study_uid
 from tests.cluster.access_table import business, notices
-from tests.cluster.access_table.hospital import ASTHMA, HIV_INFECTION, LARGE_FILE_BYTES, QUESTION, condition
+from tests.cluster.access_table.hospital import (
+    ASTHMA,
+    HIV_INFECTION,
+    LARGE_FILE_BYTES,
+    QUESTION,
+    condition,
+    store_study,
+)
 from tests.cluster.access_table.page import STAFF
 from tests.cluster.application_gateway import LOCAL_POLL
 from tests.unit.formats.decision_support.examples import concept, order
@@ -127,6 +135,12 @@ ATTEMPTS |= {
     "Read an HIV diagnosis at the gateway": gateway_read("Condition", "hiv"),
     "Read an ordinary letter at the gateway": gateway_read("DocumentReference", "ordinary letter"),
     "Read a letter about HIV at the gateway": gateway_read("DocumentReference", "hiv letter"),
+    "Retrieve an ordinary study by DICOMweb": page_at(
+        f"/dicomweb/studies/{study_uid(0)}?PatientID={{patient}}"
+    ),
+    "Retrieve a study about HIV by DICOMweb": page_at(
+        f"/dicomweb/studies/{study_uid(1)}?PatientID={{patient}}"
+    ),
     "Read general records with one's own key": direct_read(b"Asthma"),
     "Read an HIV diagnosis with one's own key": direct_read(b"HIV infection"),
     "Search the hospital's access log": page_at("/apps/audit/accesses?patient={patient}"),
@@ -612,6 +626,12 @@ async def ask_what_was_kept(hospital, actor, patient):
     for refusal in answers.errors.values():
         raise refusal
     return bool(answers.items)
+
+
+@attempt("Store a study by DICOMweb")
+async def store_images(hospital, actor, patient):
+    reply = await store_study(actor.http, patient, uuid.uuid4().int)
+    return "dicom.unmatched_patient" not in reply.text and accepted(reply)
 
 
 @attempt("Record a diagnosis")

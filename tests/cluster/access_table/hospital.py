@@ -25,6 +25,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import HIV
 from consilium.gateway.patient_apps.guests import PASSCODE, approval_digest
 from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.studies import STOW_TYPE, generate_study, stow_body
 from tests.cluster.access_table.page import REPRESENTATIVES, STAFF, STATES
 from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, Caller, gateway_of
 from tests.cluster.founded_network import command
@@ -49,6 +50,11 @@ SETUP_MS = 30 * 60_000
 
 def condition(code, **elements):
     return {"resourceType": "Condition", "code": concept(code), **elements}
+
+
+async def store_study(caller, patient, seed, description="CT chest"):
+    files = generate_study({"id": patient.id}, size=16, seed=seed, StudyDescription=description)
+    return await caller.post("/dicomweb/studies", b"".join(stow_body(files)), content_type=STOW_TYPE)
 
 
 @dataclass
@@ -291,6 +297,16 @@ class Hospital:
 
         await asyncio.gather(*map(update, self.patients.values()))
 
+    async def store_studies(self):
+        """Store an ordinary study with the seed 0 for each patient, and one about HIV with the seed 1."""
+        colleague = await self.gateway.person(self.wallets["colleague"])
+        for seed, description in enumerate(("CT chest", "CT chest in HIV infection")):
+            uploads = (
+                store_study(colleague, patient, seed, description) for patient in self.patients.values()
+            )
+            for reply in await asyncio.gather(*uploads):
+                assert reply.status == 200, reply.text
+
     async def refer_patients(self):
         """Refer each patient to the hospital's own clinics, once for ordinary care and once for HIV."""
         colleague = await self.gateway.person(self.wallets["colleague"])
@@ -328,6 +344,7 @@ async def running_hospital():
         )
         await hospital.index_patients()
         await hospital.refer_patients()
+        await hospital.store_studies()
         await asyncio.gather(*map(hospital.connect_app, hospital.patients.values()))
         await cluster.pass_time(seconds=SETUP_MS // 1000 + 60)
         await hospital.change_states()

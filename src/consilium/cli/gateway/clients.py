@@ -17,8 +17,10 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.cli.gateway.database import database_of, listing_of, require_in_backup
 from consilium.gateway.smart.clients import (
+    ARCHIVE_SCOPE,
     PATIENT_APP_SCOPE,
     PATIENT_REQUEST,
+    RETRIEVING_ARCHIVE_SCOPE,
     SERVICE_SCOPE,
     STANDARD_SCOPE,
     Client,
@@ -136,8 +138,21 @@ def add(
             "Apply IHE PDQm's rules to its Patient searches, and never ignore an unsupported search modifier.",
         ),
     ] = False,
+    archive: Annotated[
+        bool,
+        option(
+            "--archive", "Let an image archive store studies by DICOMweb, with its secret as the password."
+        ),
+    ] = False,
+    retrieves: Annotated[
+        bool, option("--retrieves", "Also let the archive search for and retrieve studies.")
+    ] = False,
 ) -> Answer:
     """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
+    if (retrieves and not archive) or (archive and scope):
+        raise Refused("smart.bad_client", "--retrieves needs --archive, and an archive takes no --scope")
+    if archive:
+        scope = RETRIEVING_ARCHIVE_SCOPE if retrieves else ARCHIVE_SCOPE
     is_url = keys.startswith(("http://", "https://"))
     client = Client(
         id=identifier,
@@ -158,6 +173,7 @@ def add(
         outcome_as_tag=outcome_as_tag,
         cds_issuer=cds_issuer,
         strict_search=strict_search,
+        archive=archive,
     )
     with _open_clients(node) as clients:
         clients.add(client)

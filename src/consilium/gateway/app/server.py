@@ -432,7 +432,7 @@ async def serve(
     launch_search: PatientSearch = partial(search_for_launch, patient_search, gate)
     app[PATIENT_SEARCH] = launch_search
     app[CONTENT_STORE] = contents
-    app[CONTENT_READER] = stores.senders.writes.content_reader = content_reader
+    app[CONTENT_READER] = stores.senders.writes.content_reader = exports.content_reader = content_reader
     upload_classifier = await asyncio.to_thread(
         lambda: ImportClassifier(session, journal, table_of(database.config))
     )

@@ -56,6 +56,10 @@ class Settings(Protocol):
         """The time after which an unacknowledged critical item goes to the team."""
 
     @property
+    def viewer_url(self) -> str:
+        """The URL template of the institution's own image viewer, or an empty text."""
+
+    @property
     def filing_delay_s(self) -> int:
         """The longest time for which a filed chart entry waits for its batch."""
 

@@ -45,7 +45,11 @@ async def authenticate_request(request: web.Request, token_resolver: TokenResolv
     Raises Refused `gateway.unauthorised`, `policy.denied`, or any error of `for_purpose`, `require_patient_app_route`
     and `Gate.admit`.
     """
-    token_requester = await token_resolver.asker(bearer(request))
+    return await admit_requester(request, await token_resolver.asker(bearer(request)))
+
+
+async def admit_requester(request: web.Request, token_requester: FhirRequester) -> FhirRequester:
+    """Do the work of `authenticate_request` for a requester whose credential has been checked."""
     requester = for_purpose(token_requester, request.headers.get(PURPOSE_HEADER))
     request_facts.report(requester=requester)
     if requester.is_patient_app:

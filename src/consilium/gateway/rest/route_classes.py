@@ -13,6 +13,7 @@ from aiohttp import hdrs, web
 from consilium.appkit.policy.operations import OperationClass
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT
+from consilium.gateway.rest.dicomweb_paths import DICOMWEB_READS, DICOMWEB_WRITES
 from consilium.gateway.rest.enforcement import OPEN_ROUTES
 from consilium.gateway.rest.route_options import ROUTE_OPTIONS, options_of
 
@@ -20,6 +21,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.PUBLIC: tuple(OPEN_ROUTES),
     OperationClass.WORKSPACE: (
         "/apps/permissions",
+        "GET /dicomweb/viewer",
         "/smart/shift",
         "/staff/patients",
         "/staff/people",
@@ -35,6 +37,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.APPLICATION_READ: ("/fhir/Task/{id}",),
     OperationClass.LOOKUP: ("/fhir/Patient/$ihe-pix", "/fhir/Patient/$match", "/staff/patients/_search"),
     OperationClass.READ: (
+        *DICOMWEB_READS,
         "GET /fhir/{type}",
         "/fhir/{type}/_search",
         "GET /fhir/{type}/{id}",
@@ -64,6 +67,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/staff/referrals/{referral}",
     ),
     OperationClass.WRITE: (
+        *DICOMWEB_WRITES,
         "POST /fhir",
         "POST /fhir/{type}",
         "PUT /fhir/{type}",

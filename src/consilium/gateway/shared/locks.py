@@ -12,7 +12,9 @@ LOCKS_PER_KIND: Final = 64
 LOCK_TIMEOUT_S: Final = 20.0
 
 
-def exclusive(database: Database, kind: str, subject: bytes) -> AbstractAsyncContextManager[None]:
+def exclusive(
+    database: Database, kind: str, subject: bytes, timeout_s: float | None = None
+) -> AbstractAsyncContextManager[None]:
     """Return a context that holds a subject's lock. It is not reentrant, and raises Refused `database.*`."""
     lock_number = database.lookup("gateway.lock", kind, subject)[0] % LOCKS_PER_KIND
-    return database.exclusive(f"{kind}-{lock_number}", LOCK_TIMEOUT_S)
+    return database.exclusive(f"{kind}-{lock_number}", timeout_s or LOCK_TIMEOUT_S)

@@ -34,6 +34,8 @@ STANDARD_SCOPE: Final = (
 )
 PORTAL_SCOPE: Final = "openid fhirUser online_access user/*.cruds"
 SERVICE_SCOPE: Final = "system/*.rs"
+ARCHIVE_SCOPE: Final = "system/ImagingStudy.c"
+RETRIEVING_ARCHIVE_SCOPE: Final = "system/ImagingStudy.crs system/Patient.r"
 PATIENT_APP_SCOPE: Final = "launch/patient openid fhirUser online_access offline_access patient/*.rs"
 PATIENT_REQUEST: Final = "PATRQT"
 """The purpose of use of every application for patients."""
@@ -72,6 +74,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         outcome_as_tag: Whether its search results carry the outcome in `Bundle.meta.tag` instead of an entry.
         cds_issuer: The `iss` of its CDS Hooks tokens. Such a backend service may name the staff member who reads.
         strict_search: Whether its searches follow PDQm's rules, and FHIR's rule for unsupported modifiers.
+        archive: Whether it is an image archive, which sends its secret with each DICOMweb request and gets no token.
     """
 
     id: Annotated[str, Meta(pattern=f"^{_ID.pattern}$")]
@@ -92,6 +95,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     outcome_as_tag: bool = False
     cds_issuer: Address = ""
     strict_search: bool = False
+    archive: bool = False
 
     @property
     def has_keys(self) -> bool:
@@ -112,7 +116,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 def describe_client(client: Client) -> dict[str, Any]:
     """Return a registration as a JSON object, with its kind and without the digest of its secret."""
     if client.is_service:
-        kind = "service"
+        kind = "archive" if client.archive else "service"
     else:
         kind = "public" if client.is_public else "with a key" if client.has_keys else "with a secret"
     fields = msgspec.to_builtins(msgspec.structs.replace(client, secret_digest=""))
@@ -174,7 +178,11 @@ def _validate_credentials(client: Client) -> None:
         raise _bad_client("provide the application's keys as a file or as a URL, not both")
     if client.has_keys and client.secret_digest:
         raise _bad_client("an application can have keys or a secret, but not both")
-    if client.is_service and not client.has_keys:
+    if client.archive and not (client.is_service and client.secret_digest):
+        raise _bad_client("an archive needs a secret and a responsible practitioner")
+    if client.archive and (client.starts or client.checks or client.cds_issuer):
+        raise _bad_client("an archive can use only DICOMweb")
+    if client.is_service and not (client.has_keys or client.archive):
         raise _bad_client("a backend service must authenticate with a key: provide its JWKS")
     if (client.starts or client.checks) and client.is_public:
         raise _bad_client("an application that launches others or introspects tokens needs a key or a secret")
@@ -258,7 +266,9 @@ class AuthlibClient(ClientMixin):
         return hmac.compare_digest(_digest(client_secret), self.client.secret_digest)
 
     def check_endpoint_auth_method(self, method: str, endpoint: str) -> bool:
-        """Require the client's key or secret if it has one."""
+        """Require the client's key or secret if it has one. An archive may use no OAuth endpoint."""
+        if self.client.archive:
+            return False
         if method == BEARER_METHOD:
             return endpoint == "introspection"
         if self.client.secret_digest:

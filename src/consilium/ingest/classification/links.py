@@ -21,7 +21,9 @@ _TYPE_AND_ID: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_hi
 """Matches the type and id at the end of a reference, on any server."""
 _ANSWER_TYPES: Final = ("Appointment", "ServiceRequest", "Task", *DOCUMENT_TYPES, *RESULT_TYPES)
 VISIT_NUMBER: Final = "visit-number"
-"""The prefix of the name by which a screened letter from HL7 v2 refers to an earlier visit."""
+"""The prefix of the name by which an image, or a screened letter from HL7 v2, refers to an earlier visit."""
+ORDER_NUMBER: Final = "order-number"
+"""The prefix of the name by which an image refers to its order. DICOM rarely says who has issued a number."""
 RECEIVED_ORDER: Final = "received-order"
 """The prefix of the names under which the categories of another member's referral or order are remembered."""
 ORIGINAL_TITLE: Final = "The original of records that were made from it"
@@ -83,8 +85,9 @@ def names_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
         return []
     names = [] if full_url is None else [full_url, plain_reference(full_url)]
     names += [f"{resource_type}/{identifier}"] if isinstance(identifier, str) else []
-    if table.screens_letters and resource_type == "Encounter":
-        names += [f"{VISIT_NUMBER}|{number.get('value')}" for number in parts(resource.get("identifier"))]
+    if resource_type in ("Encounter", "ServiceRequest"):
+        prefix = VISIT_NUMBER if resource_type == "Encounter" else ORDER_NUMBER
+        names += [f"{prefix}|{number.get('value')}" for number in parts(resource.get("identifier"))]
     return names + _identifiers(resource.get("identifier"))
 
 

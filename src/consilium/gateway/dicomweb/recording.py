@@ -1,0 +1,279 @@
+"""Add received files to a patient's chart.
+
+Suppose that a scanner sends 2,000 images one at a time. The first creates the ImagingStudy. The others wait in the
+database until they fill several records or the scanner pauses, so the chart gains a few versions instead of 2,000.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+import msgspec
+import structlog
+
+from consilium.appkit.policy.operations import OperationClass
+from consilium.client.continuations import counterpart
+from consilium.client.operations.records.records import Payload
+from consilium.client.session import Session, new_id
+from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
+from consilium.contracts.records import records, tombstones
+from consilium.contracts.writing.corrections import VERSIONS
+from consilium.database.imaging import ImagingStore, Part
+from consilium.formats.dicom.imaging_study import with_series
+from consilium.formats.dicom.layout import PACK_BYTES, Batch
+from consilium.gateway.applications.context import Services
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester, sender_of
+from consilium.gateway.dicomweb.packing import pack
+from consilium.gateway.dicomweb.uploads import ReceivedFile, Upload
+from consilium.gateway.files.storing import ContentStore
+from consilium.gateway.shared.locks import exclusive
+from consilium.ingest.classification.imaging import security_labels
+from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.earlier_records import EarlierClasses
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
+from consilium.ingest.queue.patients import document, minimal_patient
+from consilium.ingest.validation.bundle import Entry
+from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.sender_addresses import sender_base
+from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
+
+WAITING_BYTES_MAX: Final = 8 * PACK_BYTES
+LOCK_TIMEOUT_S: Final = 600.0
+"""The wait for another gateway that is storing a large request of the same study."""
+RECORDING_WAIT_S: Final = 30.0
+"""After this time, a request is answered while its ImagingStudy is still in the ingestion queue."""
+CERTIFICATION: Final = Retry(first_s=0.02, max_s=0.5)
+_SENDER: Final = sender_of("the DICOMweb service")
+
+_log = structlog.get_logger("gateway")
+
+
+class StudyRecorder:
+    """Classifies files, stores them as content records, and writes their ImagingStudy. The constructor blocks."""
+
+    def __init__(
+        self,
+        services: Services,
+        journal: IntakeJournal,
+        store: ImagingStore,
+        contents: ContentStore,
+        cache: OpenCharts,
+    ) -> None:
+        self._session = services.session
+        self._database = services.database
+        self._queue = services.senders.writes.queue
+        self._journal = journal
+        self._store = store
+        self._contents = contents
+        self._cache = cache
+        self._classifier = ImportClassifier(services.session, journal, table_of(services.database.config))
+        self._earlier_classes = EarlierClasses(journal, services.session.wallet)
+        self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+
+    @asynccontextmanager
+    async def upload(self, size_bytes: int = 0) -> AsyncIterator[Upload]:
+        """Yield an empty upload, and discard it afterwards. Raises Refused `gateway.too_large` or `vault.no_room`."""
+        await self._contents.require_room(size_bytes)
+        async with self._contents.spool() as contents, self._contents.spool() as details:
+            yield Upload(contents, details, self._classifier.table)
+
+    async def add(
+        self, requester: FhirRequester, patient: bytes, upload: Upload, files: Sequence[ReceivedFile]
+    ) -> None:
+        """Store the files of one study durably, except for those that are stored already. Raises Refused."""
+        study_uid = files[0].summary.study_uid
+        async with self._locked(patient, study_uid):
+            parts = await self._current_parts(patient, study_uid)
+            categories = await self._study_categories(patient, parts, files)
+            files, changed_uids = await self._without_repeats(parts, files)
+            additions = []
+            for has_documents in (False, True):
+                if own_files := [file for file in files if file.summary.is_document == has_documents]:
+                    own_categories = categories | {RESTRICTED} if has_documents else categories
+                    new_part = Part(new_id(), patient, study_uid, own_categories, has_documents)
+                    part = next((part for part in parts if part.categories == own_categories), new_part)
+                    if not requester.access.is_unlimited:
+                        payload = await self._classify(part, self._describe(part, own_files, Counter()))
+                        requester.access.require(OperationClass.WRITE, "ImagingStudy", payload.classes)
+                    additions.append((part, own_files))
+            for part, own_files in additions:
+                if (
+                    part.record
+                    and not changed_uids
+                    and sum(file.entry.size for file in own_files) < PACK_BYTES
+                ):
+                    await self._hold(part, upload, own_files)
+                else:
+                    await self._record(part, upload, own_files, requester.session)
+
+    async def flush(self, waiting_part: Part) -> bool:
+        """Record a study's waiting files. If that fails, log the reason, keep them, and return False."""
+        try:
+            async with self._locked(waiting_part.patient, waiting_part.study_uid):
+                for part in await self._current_parts(waiting_part.patient, waiting_part.study_uid):
+                    await self._record_waiting(part, part)
+        except Refused as refusal:
+            _log.warning("gateway.images_waiting", code=refusal.code)
+            return False
+        return True
+
+    @asynccontextmanager
+    async def _locked(self, patient: bytes, study_uid: str) -> AsyncIterator[None]:
+        subject = patient + study_uid.encode()
+        async with (
+            self._locks.setdefault(subject, asyncio.Lock()),
+            exclusive(self._database, "imaging", subject, LOCK_TIMEOUT_S),
+        ):
+            yield
+
+    async def _current_parts(self, patient: bytes, study_uid: str) -> list[Part]:
+        """Return a study's parts, after forgetting those whose record is no longer the newest.
+
+        That happens after a deletion, a crash or a restore. A new version could then drop images from the chart.
+        """
+        for part in await self._database.query(self._store.parts_of, patient, study_uid):
+            record, continuation = await self._session.states(
+                records.RECORDS, [part.record, counterpart(part.record)]
+            )
+            version = await self._session.state(VERSIONS, part.record)
+            if record is None:
+                queued = await self._queue.find(part.record)
+                if queued and queued.batch.status is QueuedBatchStatus.PENDING:
+                    raise Refused(
+                        "gateway.unreachable", "the study's earlier images are still being recorded"
+                    )
+            if record and record.envelope == tombstones.BLANK:
+                await self._database.run(self._store.forget, part)
+            elif record is None or (version and (version.later or (continuation and version.earlier))):
+                await self._record_waiting(
+                    part, Part(new_id(), patient, study_uid, part.categories, part.has_documents)
+                )
+                await self._database.run(self._store.forget, part)
+        return await self._database.query(self._store.parts_of, patient, study_uid)
+
+    async def _study_categories(
+        self, patient: bytes, parts: Sequence[Part], files: Sequence[ReceivedFile]
+    ) -> frozenset[int]:
+        """Return the sensitive categories of a study's files, its order, its visit and its earlier files."""
+        names = {name for file in files for name in file.summary.linked_names}
+        inherited = await self._database.query(self._earlier_classes.by_reference, patient, names)
+        return frozenset[int]().union(
+            *inherited.values(),
+            *(file.summary.categories for file in files),
+            *(part.categories - {RESTRICTED} if part.has_documents else part.categories for part in parts),
+        )
+
+    async def _without_repeats(
+        self, parts: Sequence[Part], files: Sequence[ReceivedFile]
+    ) -> tuple[list[ReceivedFile], set[str]]:
+        """Return the files that are not recorded yet, and the UIDs that are recorded with other content."""
+        files_by_uid, known_uids = {file.entry.uid: file for file in files}, set[str]()
+        for part in parts:
+            is_same = await self._database.query(self._store.compare, part, _digests(files))
+            files_by_uid = {uid: file for uid, file in files_by_uid.items() if not is_same.get(uid)}
+            known_uids.update(is_same)
+        return list(files_by_uid.values()), known_uids & files_by_uid.keys()
+
+    async def _hold(self, part: Part, upload: Upload, files: Sequence[ReceivedFile]) -> None:
+        pieces_by_uid = {
+            file.entry.uid: upload.contents.read(file.content[: file.entry.size]) for file in files
+        }
+        waiting_bytes = await self._database.run(
+            self._store.add_waiting, part, pieces_by_uid, self._session.clock_ms
+        )
+        if waiting_bytes >= WAITING_BYTES_MAX:
+            await self._record_waiting(part, part)
+
+    async def _record_waiting(self, source: Part, target: Part) -> None:
+        async def pieces(key: bytes) -> AsyncIterator[bytes]:
+            if (file := await self._database.query(self._store.waiting_file, source, key)) is None:
+                raise Refused("database.erased")
+            yield file
+
+        if keys := await self._database.query(self._store.waiting_keys, source):
+            async with self.upload() as upload:
+                await self._record(target, upload, [await upload.receive(pieces(key)) for key in keys], None)
+
+    async def _record(
+        self, part: Part, upload: Upload, files: Sequence[ReceivedFile], recorder: Session | None
+    ) -> None:
+        saved_parts = await self._database.query(self._store.parts_of, part.patient, part.study_uid)
+        part = next((saved_part for saved_part in saved_parts if saved_part.id == part.id), part)
+        known_uids = await self._database.query(self._store.compare, part, _digests(files))
+        added_counts = Counter(file.entry.series for file in files if file.entry.uid not in known_uids)
+        study = self._describe(part, files, added_counts)
+        payload = await self._classify(part, study)
+        contents = await asyncio.to_thread(pack, upload, files, payload.header)
+        index_id, *content_ids = await self._contents.store(part.patient, payload.classes, contents)
+        study["extension"] = [*study.get("extension", ()), Batch(index_id, tuple(content_ids)).extension()]
+        resource = msgspec.json.encode(study)
+        record_id = await self._write(part, resource, recorder)
+        new_version = msgspec.structs.replace(part, resource=resource, record=record_id)
+        await self._database.run(self._store.save, new_version, _digests(files))
+        self._cache.mark_outdated(part.patient)
+        request_facts.report(records=[record_id])
+
+    def _describe(
+        self, part: Part, files: Sequence[ReceivedFile], added_counts: Counter[str]
+    ) -> dict[str, Any]:
+        study = msgspec.json.decode(part.resource)
+        study |= {name: value for name, value in files[0].summary.study.items() if name not in study}
+        study |= {"id": part.id.hex(), "subject": {"reference": f"Patient/{part.patient.hex()}"}}
+        if part.categories:
+            study["meta"] = {"security": security_labels(part.categories, self._classifier.table)}
+        return with_series(study, {file.entry.series: file.summary.series for file in files}, added_counts)
+
+    async def _classify(self, part: Part, study: Mapping[str, Any]) -> Payload:
+        """Classify an ImagingStudy as the ingestion queue will, so that its images get the same categories."""
+        raw = msgspec.json.encode(study)
+        entry = Entry(0, _address(part), "ImagingStudy", part.id.hex(), (0, len(raw)), raw)
+        bundle = document(minimal_patient(part.patient).person, [entry]).bundle
+        (payload,) = (await self._classifier.prepare(bundle, part.patient)).payloads
+        if payload.classes != (GENERAL,):  # The patient's age matters only for a sensitive record.
+            birth_date = await self._database.query(self._birth_date, part.patient)
+            (payload,) = (await self._classifier.prepare(bundle, part.patient, birth_date)).payloads
+        return payload
+
+    def _birth_date(self, patient: bytes) -> str:
+        birth_dates = (fingerprint.birth_date for fingerprint in reversed(self._journal.recorded(patient)))
+        return next(filter(None, birth_dates), "")
+
+    async def _write(self, part: Part, resource: bytes, recorder: Session | None) -> bytes:
+        """Queue a version of an ImagingStudy, wait until it can be read, and return its record id."""
+        record_id = new_id()
+        change = Change(
+            _address(part),
+            resource,
+            record=record_id,
+            condition=Condition(is_update=True, record=part.record),
+        )
+        key = hashlib.sha256(record_id).digest()
+        await self._queue.take(IngestionBatch(key, f"FHIR {_SENDER.hex()}", (change,), recorder))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RECORDING_WAIT_S):
+                batch = await self._queue.settled(key)
+                if batch is not None and batch.status is QueuedBatchStatus.REFUSED:
+                    raise Refused(batch.code)
+                # A version that continues a full chain of versions gets another id.
+                record_id = queued.record if (queued := await self._queue.find(record_id)) else record_id
+                await CERTIFICATION.poll(lambda: self._session.state(records.RECORDS, record_id))
+        return record_id
+
+
+def _address(part: Part) -> str:
+    return f"{sender_base(_SENDER)}/ImagingStudy/{part.id.hex()}"
+
+
+def _digests(files: Sequence[ReceivedFile]) -> dict[str, str]:
+    return {file.entry.uid: file.entry.sha256 for file in files}

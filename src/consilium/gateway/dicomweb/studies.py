@@ -1,0 +1,144 @@
+"""Find studies in the charts that a requester may read, and open their instances."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from aiohttp import web
+
+from consilium.database.imaging import ImagingStore
+from consilium.formats.dicom import attributes as tags
+from consilium.formats.dicom.layout import batches_of, uid_of
+from consilium.gateway.applications.context import Services
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.merged import joined, with_merged, without_blocked
+from consilium.gateway.charts.shared import opened_anywhere
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.dicomweb.batches import BatchReader, StoredInstance
+from consilium.gateway.dicomweb.patients import PatientFinder
+from consilium.gateway.dicomweb.recording import StudyRecorder
+from consilium.gateway.files.reading import ContentReader
+from consilium.gateway.rest.bundles import declare_entry
+from consilium.ledger.errors import Refused
+
+FLUSH_WAIT_S: Final = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class Study:
+    """The ImagingStudy resources with one UID that the requester may read, oldest first."""
+
+    uid: str
+    chart: OpenChart
+    entries: list[Entry]
+
+
+def studies_in(chart: OpenChart) -> dict[str, Study]:
+    """Return the studies whose images are stored in a chart, by UID."""
+    studies: dict[str, Study] = {}
+    for entry in chart.of_types(["ImagingStudy"]):
+        is_withdrawn = entry.resource.get("status") == "entered-in-error"
+        if not is_withdrawn and (uid := uid_of(entry.resource)) and batches_of(entry.resource):
+            studies.setdefault(uid, Study(uid, chart, [])).entries.append(entry)
+    return studies
+
+
+def stated_patient(request: web.Request) -> tuple[str, tuple[str, ...]]:
+    """Return the Patient ID in a request's query, which may be empty, and its issuer if there is one."""
+    query = request.query
+    issuer = query.get("IssuerOfPatientID") or query.get(tags.PATIENT_ID_ISSUER)
+    return (query.get("PatientID") or query.get(tags.PATIENT_ID, "")).strip(), (issuer,) if issuer else ()
+
+
+@dataclass(frozen=True, slots=True)
+class Studies:
+    """Gives requests access to studies. Its methods raise Refused `gateway.*`."""
+
+    services: Services
+    store: ImagingStore
+    patients: PatientFinder
+    recorder: StudyRecorder
+    contents: ContentReader
+    batches: BatchReader
+
+    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+        """Open a chart with its merged accounts. Files that wait at this institution are recorded first."""
+        chart = await self._open(requester, patient)
+        if not (
+            waiting_parts := await self.services.database.query_shared(self.store.waiting_parts, patient)
+        ):
+            return chart
+        is_flushed = False
+        with suppress(TimeoutError):
+            flushes = asyncio.shield(asyncio.gather(*map(self.recorder.flush, waiting_parts)))
+            is_flushed = all(await asyncio.wait_for(flushes, FLUSH_WAIT_S))
+        return await self._open(requester, patient) if is_flushed else replace(chart, is_incomplete=True)
+
+    async def _open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+        charts, gate = self.services.senders.writes.charts, self.services.gate
+        requester = requester.for_excerpt("ImagingStudy")
+        merged_charts = await with_merged(charts, gate, requester, await charts.open(requester, patient))
+        return joined([await without_blocked(gate, requester, chart) for chart in merged_charts])
+
+    async def named_patients(self, request: web.Request, requester: FhirRequester) -> list[bytes] | None:
+        """Return the accounts (at most one) that match the query or the token, or None if neither names a patient."""
+        patient_id, issuers = stated_patient(request)
+        if not patient_id:
+            return None if requester.patient is None else [requester.patient]
+        if "*" in patient_id or "?" in patient_id:
+            raise Refused("gateway.bad_request", "PatientID must name one patient, without wildcards")
+        account = await self.patients.named(patient_id, issuers)
+        if account is not None and account.hex() == patient_id:
+            return [account]
+        self.services.directory.count_lookup(requester, patient_id.encode())
+        return await self.services.directory.findable(requester, [account] if account else [])
+
+    async def find(self, request: web.Request, requester: FhirRequester, uid: str) -> Study | None:
+        """Return a study of the named patient, or else one that was seen here before or is in an open chart."""
+        patients = await self.named_patients(request, requester)
+        if patients is None:
+            patients = await self.services.database.query_shared(self.store.patients_of, uid)
+            if not patients:
+                charts = self.services.senders.writes.charts
+                open_charts = await opened_anywhere(charts, requester, lambda chart: uid in studies_in(chart))
+                patients = [chart.patient for chart in open_charts if uid in studies_in(chart)]
+        studies = []
+        for patient in await self.services.gate.one_per_patient(patients):
+            chart = await self.chart(requester, patient)
+            if study := studies_in(chart).get(uid):
+                studies.append(study)
+            elif chart.is_incomplete:
+                raise chart.incompleteness_error()
+        if len(studies) > 1:
+            raise Refused(
+                "gateway.bad_request", "several patients have a study with this UID, so add PatientID"
+            )
+        return studies[0] if studies else None
+
+    async def instances(
+        self, requester: FhirRequester, study: Study, series_uid: str = "", instance_uid: str = ""
+    ) -> list[StoredInstance]:
+        """Open a study under one decision for each author, and return the selected instances in viewing order.
+
+        An author's later file replaces an earlier one with the same UID, but never replaces another author's file.
+        """
+        instances: dict[str, StoredInstance] = {}
+        for patient, author in dict.fromkeys((entry.patient, entry.author) for entry in study.entries):
+            entries = [entry for entry in study.entries if (entry.patient, entry.author) == (patient, author)]
+            for entry in entries:
+                declare_entry(entry)
+            batches = [batch for entry in entries for batch in batches_of(entry.resource)]
+            record_ids = [
+                record_id for batch in batches for record_id in (batch.index_id, *batch.content_ids)
+            ]
+            contents = await self.contents.open(requester, patient, author, record_ids)
+            instances = {
+                indexed.uid: StoredInstance(indexed, index, batch, contents)
+                for batch, index in zip(batches, await self.batches.indexes(contents, batches), strict=True)
+                for indexed in index.instances
+                if instance_uid in ("", indexed.uid) and series_uid in ("", indexed.series)
+            } | instances
+        return sorted(instances.values(), key=lambda instance: instance.entry.viewing_order(instance.series))
