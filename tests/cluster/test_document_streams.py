@@ -132,6 +132,25 @@ async def downloads(endpoint: Endpoint, document: Any) -> list[bytes]:
     return [await call(endpoint, "GET", content["attachment"]["url"]) for content in document["content"]]
 
 
+async def exported_document(hospitals: Hospitals, endpoint: Endpoint) -> Any:
+    headers = {"Authorization": f"Bearer {endpoint.token}", "Prefer": "respond-async"}
+    group = {
+        "resourceType": "Group",
+        "type": "person",
+        "actual": True,
+        "member": [{"entity": {"reference": hospitals.subject}}],
+    }
+    group_id = json.loads(await call(endpoint, "POST", "Group", 201, group))["id"]
+    async with endpoint.http.get(
+        f"{endpoint.url}/Group/{group_id}/$export?_type=DocumentReference", headers=headers
+    ) as response:
+        status_path = response.headers["Content-Location"].removeprefix(f"{endpoint.url}/")
+    await until_status(endpoint, status_path, 200, 60)
+    (file,) = (await endpoint.get(status_path))["output"]
+    lines = (await call(endpoint, "GET", file["url"].removeprefix(f"{endpoint.url}/"))).splitlines()
+    return next(json.loads(line) for line in lines if b'"Scan"' in line)
+
+
 async def test_an_inline_document_is_listed_and_keeps_its_files_through_updates():
     async with two_hospitals() as hospitals:
         contents = [b"%PDF-1.4\n%" + os.urandom(size) for size in (int(3.4 * MIB), 100_000)]
@@ -152,6 +171,9 @@ async def test_an_inline_document_is_listed_and_keeps_its_files_through_updates(
                 f"DocumentReference/$docref?patient={hospitals.ward.who}",
             ):
                 assert attachments[0]["url"].encode() in await call(endpoint, "GET", operation)
+
+        assert (await exported_document(hospitals, hospitals.own))["content"] == sent["content"]
+        assert (await exported_document(hospitals, hospitals.other))["content"] == document["content"]
 
         for method, body in (("PUT", document), ("PATCH", {})):
             await call(hospitals.own, method, path, 200, {**body, "description": method})

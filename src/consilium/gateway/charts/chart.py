@@ -35,6 +35,7 @@ class Entry:
             a reader whom roles limit, and not for a queued write.
         is_repair: Whether `records repair` wrote this version, and not the source system.
         is_listed: Whether the record is large, so that `resource` and `original` lack the content of its files.
+        is_generated: Whether the gateway made this DocumentReference for the Binary that has the same record.
     """
 
     type: str
@@ -54,6 +55,7 @@ class Entry:
     categories: frozenset[int] | None = None
     is_repair: bool = False
     is_listed: bool = False
+    is_generated: bool = False
 
 
 @dataclass(slots=True, eq=False)

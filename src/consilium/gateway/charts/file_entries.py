@@ -82,5 +82,6 @@ def file_documents(entries: Sequence[Entry]) -> Iterator[Entry]:
             resource=resource,
             body=body,
             original=b"",
+            is_generated=True,
             is_listed=False,
         )

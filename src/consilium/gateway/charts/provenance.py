@@ -98,7 +98,9 @@ class Provenances:
         return [self._derive(target, is_superseded=is_superseded) for is_superseded in superseded_flags]
 
     def _has_provenance(self, entry: Entry) -> bool:
-        is_described = bool(entry.record) and not entry.deleted and entry.type != PROVENANCE
+        is_described = (
+            bool(entry.record) and not (entry.deleted or entry.is_generated) and entry.type != PROVENANCE
+        )
         return is_described and self.may_read(entry.type)
 
     def _derive(self, target: Entry, *, is_superseded: bool) -> Entry:
@@ -141,6 +143,8 @@ def find_record(chart: OpenChart, provenance_id: str) -> Entry | None:
     if entries_by_id is None:
         older_versions = (version for versions in chart.older.values() for version in versions)
         entries_by_id = chart.index[PREFIX] = {
-            f"{PREFIX}{version.record.hex()}": version for version in (*older_versions, *chart)
+            f"{PREFIX}{version.record.hex()}": version
+            for version in (*older_versions, *chart)
+            if not version.is_generated
         }
     return entries_by_id.get(provenance_id)

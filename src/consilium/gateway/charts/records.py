@@ -730,7 +730,10 @@ def _chart_records(
                 is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
                 categories=record_categories(
-                    record_line, opened_record.payload, general_compartments, header.labels
+                    record_line,
+                    b"" if opened_record.is_listed else opened_record.payload,
+                    general_compartments,
+                    header.labels,
                 )
                 if general_compartments
                 else None,

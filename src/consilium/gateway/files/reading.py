@@ -181,7 +181,7 @@ class ContentReader:
         The caller must declare that entry to the gate, which applies roles, scopes and blocks to it.
 
         Raises:
-            Refused: `gateway.denied`, `gateway.not_found`, `gateway.records_missing` or `gateway.unreachable`.
+            Refused: `gateway.denied`, `gateway.not_found` or `gateway.unreachable`.
         """
         require_patient(requester, patient)
         key = (requester.cache_key, patient, author, frozenset(record_ids))
@@ -274,5 +274,7 @@ def _gateway_error(refusal: Refused) -> Refused:
     if refusal.code in ("erasure.erased", "vault.deleted"):
         return Refused("gateway.not_found", "the content has been erased")
     if refusal.code in access.LOST:
-        return Refused("gateway.records_missing", "too few custodians have the content at present")
+        return Refused(
+            "gateway.unreachable", "too few custodians have the content; they may still be copying it"
+        )
     return Refused("gateway.unreachable", str(refusal))

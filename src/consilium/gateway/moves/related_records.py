@@ -23,7 +23,9 @@ class RelatedRecords:
         self._entries = {
             reference_to(entry): entry
             for entry in chart
-            if entry.author == institution and entry.type != "Patient" and not entry.is_patient_supplied
+            if entry.author == institution
+            and entry.type != "Patient"
+            and not (entry.is_patient_supplied or entry.is_generated)
         }
 
     def is_movable(self, entry: Entry) -> bool:

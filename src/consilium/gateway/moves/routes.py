@@ -187,7 +187,7 @@ class RecordMoves:
 
 def _find(chart: OpenChart, related: RelatedRecords, record_ids: Sequence[str]) -> list[Entry]:
     """Return the entries with these record ids. Raises Refused unless staff here may move all of them."""
-    entries_by_record = {entry.record.hex(): entry for entry in chart}
+    entries_by_record = {entry.record.hex(): entry for entry in chart if not entry.is_generated}
     entries = []
     for record_id in dict.fromkeys(record_ids):
         if (entry := entries_by_record.get(record_id)) is None:

@@ -14,7 +14,7 @@ from typing import Any, Final
 from consilium.client.content_ids import content_ids_in
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.file_entries import DOCUMENT_PREFIX, is_plain_file
+from consilium.gateway.charts.file_entries import is_plain_file
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.table import Table, network_table
@@ -42,7 +42,7 @@ def releasable_documents(
     ]
 
     def is_candidate(entry: Entry) -> bool:
-        is_fixed = entry.id.startswith(DOCUMENT_PREFIX) or any(url in entry.body for url in stored_urls)
+        is_fixed = entry.is_generated or any(url in entry.body for url in stored_urls)
         return is_document(entry.resource, table) and not (is_fixed or entry.resource["meta"].get("security"))
 
     relabelled_resources = [

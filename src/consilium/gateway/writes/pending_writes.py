@@ -508,6 +508,6 @@ def _by_record(chart: OpenChart) -> dict[bytes, Entry]:
     if entries_by_record is None:
         older_versions = (entry for versions in chart.older.values() for entry in versions)
         entries_by_record = chart.index["records"] = {
-            entry.record: entry for entry in (*chart.entries, *older_versions)
+            entry.record: entry for entry in (*chart.entries, *older_versions) if not entry.is_generated
         }
     return entries_by_record

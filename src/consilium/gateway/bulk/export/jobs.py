@@ -36,6 +36,7 @@ from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.charts.links import LinkedAccounts
 from consilium.gateway.charts.provenance import Institutions
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.files.reading import ContentReader
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
     covered_patients,
@@ -83,6 +84,7 @@ class Exports:
         institution: bytes = b"",
         names: Names = NO_NAMES,
     ) -> None:
+        self.content_reader: ContentReader | None = None
         self._names = names
         self._database = database
         self._store = ExportStore(database, clock_ms)
@@ -300,6 +302,7 @@ class Exports:
                 run.export_request,
                 run.begun_ms,
                 Institutions(self._names, self._institution),
+                self.content_reader,
             ),
         )
         processed_count, is_incomplete = 0, False

@@ -15,6 +15,7 @@ from consilium.gateway.bulk.export.store import ExportRequest
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.provenance import Institutions, Provenances
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.files.reading import ContentReader
 from consilium.gateway.gate.token_limits import may_read
 
 
@@ -28,7 +29,9 @@ class ExportReader:
         export_request: ExportRequest,
         transaction_ms: int,
         institutions: Institutions,
+        content_reader: ContentReader | None = None,
     ) -> None:
+        self._requester, self._content_reader = requester, content_reader
         self._may_read = partial(may_read, requester)
         self._scopes = requester.scopes
         self._since_ms, self._transaction_ms = export_request.since_ms, transaction_ms
@@ -64,6 +67,7 @@ class ExportReader:
         selected_copies = (
             [] if chart is None else await asyncio.to_thread(self._selection.of, chart, readable_copies)
         )
+        selected_copies = [await self._with_own_files(copy) for copy in selected_copies]
         deletions = [copy for copy in changed_copies if copy.entry.deleted] if self._since_ms else []
         deleted_references = await self._tracker.update(
             patient, chart, selected_copies, deletions, baseline.since_ms
@@ -82,6 +86,12 @@ class ExportReader:
             ]
 
         return await asyncio.to_thread(build_output), deleted_references
+
+    async def _with_own_files(self, copy: ExportableEntry) -> ExportableEntry:
+        """Put the files back into one of the institution's own resources, because an export outlives the open chart."""
+        if self._content_reader is None or not copy.entry.is_listed or copy.entry.decision is not None:
+            return copy
+        return replace(copy, entry=await self._content_reader.whole(self._requester, copy.entry))
 
     async def _select_changed(
         self, current_copies: list[ExportableEntry], baseline: Baseline
