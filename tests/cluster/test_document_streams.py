@@ -191,11 +191,11 @@ async def test_sent_files_and_the_records_of_earlier_releases_are_listed(tmp_pat
         author, patient = hospitals.ward.hospital, hospitals.ward.patient.identity
         contents = {
             name: os.urandom(size)
-            for name, size in (("small.dcm", 999), ("new.dcm", 5 * MIB), ("old.dcm", 66 * MIB))
+            for name, size in (("small.dcm", 999), ("new.dcm", 16 * MIB), ("old.dcm", 66 * MIB))
         }
         for name, content in contents.items():
             if name == "old.dcm":
-                monkeypatch.setattr(listings, "is_large", lambda size: False)
+                monkeypatch.setattr(files, "LISTED_BYTES_MIN", files.FILE_BYTES_MAX)
             (tmp_path / name).write_bytes(content)
             await files.send(author, patient, tmp_path / name)
             for endpoint in (hospitals.own, hospitals.other):
@@ -204,14 +204,16 @@ async def test_sent_files_and_the_records_of_earlier_releases_are_listed(tmp_pat
                 assert (attachment["contentType"], attachment["size"]) == ("application/dicom", len(content))
                 assert await downloads(endpoint, document) == [content]
 
-        letter = hospitals.document("Old letter", contents["new.dcm"])
+        monkeypatch.setattr(listings, "is_large", lambda size: False)
+        scan = os.urandom(5 * MIB)
+        letter = hospitals.document("Old letter", scan)
         await import_records(
             author,
             patient,
             [Payload(json.dumps(letter).encode(), HeaderFields("DocumentReference", "", FHIR))],
         )
         document = await hospitals.listed(hospitals.other, "Old letter")
-        assert await downloads(hospitals.other, document) == [contents["new.dcm"]]
+        assert await downloads(hospitals.other, document) == [scan]
         assert b"Old letter.pdf" in await call(
             hospitals.own, "GET", f"DocumentReference?patient={patient.hex()}"
         )

@@ -149,10 +149,8 @@ async def test_a_patient_downloads_a_video_keeps_a_record_and_erases_everything(
     )
 
     await visitor.log_in(one_node, ada.wallet, "records")
-    await page.get_by_role("button", name="Load the file").click()
-    await page.get_by_role("button", name="Load the file").wait_for(state="detached")
     await page.get_by_role("tab", name="Documents").click()
-    await page.locator("cs-entry summary").click()
+    await page.locator("cs-entry summary", has_text="film.bin").click()
     assert (await saved(visitor, "Save the file")).read_bytes() == film.read_bytes()
 
     await visitor.turn_to("erase")

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts.access import COPIED_S
 from consilium.client.operations.records import corrections
+from consilium.client.operations.records.records import Payload, import_records
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.records import records
 from consilium.gateway.charts import openings
@@ -43,10 +45,15 @@ async def test_only_a_lost_record_that_the_reader_may_read_makes_a_chart_incompl
         assert await opened() == (["Patient", "Condition", "AllergyIntolerance"], False)
 
 
-async def test_a_record_that_is_too_large_makes_a_chart_incomplete(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consilium.client.operations.charts.charts.WHOLE_BYTES_MAX", 16)
+@pytest.mark.integration
+async def test_a_large_record_leaves_a_chart_complete() -> None:
+    media = b'{"resourceType":"Media","content":{"contentType":"image/png","data":"%b"}}' % (b"A" * 2**22)
     async with network() as care:
-        await record(care, care.petra, "AllergyIntolerance")
+        await import_records(
+            care.north,
+            care.petra.identity,
+            [Payload(media, HeaderFields("Media", "", "application/fhir+json"))],
+        )
         await permit(care, care.petra)
         chart = await charts_of(care).open(FhirRequester(care.south), care.petra.identity)
-        assert ([one.type for one in chart], chart.is_incomplete) == (["Patient"], True)
+        assert ([entry.type for entry in chart], chart.is_incomplete) == (["Patient", "Media"], False)

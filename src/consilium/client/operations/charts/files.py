@@ -60,6 +60,8 @@ from consilium.runtime.retry import Retry
 
 FILE_BYTES_MAX: Final = 60 * 1024**3
 """The largest file. After encryption and padding it still fits the vaults' `STREAM_BYTES_MAX`."""
+LISTED_BYTES_MIN: Final = 16 * 1024**2
+"""From this size a file gets a listing, so that charts need not wait for custodians to copy it before they list it."""
 ATTEMPTS_MAX: Final = 8
 """The maximum number of consecutive transfer attempts without progress."""
 BACKOFF: Final = Retry(first_s=0.5, max_s=8.0)
@@ -219,7 +221,7 @@ async def send(
         if committed is None:
             await _upload(rpc, resume_state.digest, staged_file, progress)
             seals_by_record = {resume_state.record: Seals(resume_state.digest, resume_state.anchor)}
-            if listings.is_large(size) and "json" not in header_fields.media_type:  # JSON may be a resource.
+            if size >= LISTED_BYTES_MIN and "json" not in header_fields.media_type:  # JSON may be a resource.
                 listing = listings.file_listing(resume_state.record, header_fields, size)
                 seal_listing = sealer(listing_id(resume_state.record), listings.listing_header(header_fields))
                 listing_pieces, listing_seals = seal_listing(iter([listing]), len(listing))

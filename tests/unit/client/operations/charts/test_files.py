@@ -23,7 +23,7 @@ from consilium.config.sections import RpcSection
 from consilium.contracts.kernel.classes import PSYCHIATRY
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import Metrics
-from consilium.node.rpc import released_files, streams
+from consilium.node.rpc import streams
 from consilium.node.rpc.released_files import ReleasedFiles
 from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import VaultStreams
@@ -74,7 +74,7 @@ class Hospital(NamedTuple):
 
 @pytest.fixture(autouse=True)
 def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (vaults, rows, vault_streams, released_files):
+    for module in (vaults, rows, vault_streams, streams):
         monkeypatch.setattr(module, "PIECE_BYTES", PIECE)
     monkeypatch.setattr(vaults, "ENVELOPE_BYTES_MAX", 256 * 1024)
     monkeypatch.setattr(streams, "BUFFER_BYTES", PIECE)

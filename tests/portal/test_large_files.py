@@ -1,0 +1,65 @@
+"""A clinician opens and releases a large document, and the patient opens and erases an uploaded file."""
+
+import json
+
+import pytest
+
+from consilium.client.content_ids import CONTENT_URN, is_content
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.documents.listings import FileFacts
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.records import Payload, import_records
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.classes import RESTRICTED
+from consilium.gateway.files.storing import Content, ContentStore
+from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.charts import document, import_chart, open_document, pdf
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
+
+
+async def test_large_files_are_fetched_on_opening_and_erased_with_their_document(one_node, visitor, tmp_path):
+    cluster, page, patient_id = one_node, visitor.page, one_node.patient.identity
+
+    async def no_class_map(patient):
+        return None
+
+    upload = pdf("Stored apart")
+    content = Content([upload], len(upload), HeaderFields("Binary", "", "application/pdf"))
+    await ContentStore(cluster.session(0), tmp_path, no_class_map).store(patient_id, (RESTRICTED,), [content])
+    facts = FileFacts(CONTENT_URN + content.record_id.hex(), len(upload), "upload.pdf")
+    binary = {"resourceType": "Binary", "contentType": "application/pdf", "_data": facts.as_element()}
+    await import_records(
+        cluster.session(0),
+        patient_id,
+        [Payload(json.dumps(binary).encode(), HeaderFields("Binary", "", "application/fhir+json"))],
+    )
+    await import_chart(
+        cluster, document("Large scan", "application/pdf", pdf("Broken wrist") + b"\n" * 4_000_000)
+    )
+
+    requested = []
+    page.on("request", lambda request: requested.append(request.url))
+    async with endpoint_with(cluster, 0, Wallet.create("Dr Kim", "practitioner")):
+        await log_in(visitor, cluster, 0, "Dr Kim")
+        await visitor.turn_to(f"chart/{patient_id.hex()}")
+        await page.get_by_text("4 MB").first.wait_for()
+        assert [url for url in requested if "/Binary/" in url] == []
+        await (await open_document(page, "upload.pdf")).get_by_text("Stored apart").wait_for()
+        scan = await open_document(page, "Large scan")
+        await scan.get_by_text("Broken wrist").wait_for()
+        await scan.get_by_role("button", name="Release as general").click()
+        await page.get_by_text("was released").wait_for()
+
+    patient = await visitor.somebody_else()
+    await patient.log_in(cluster, cluster.patient.wallet, "records")
+    await (await open_document(patient.page, "Large scan")).get_by_text("Broken wrist").wait_for()
+    line = await open_document(patient.page, "upload.pdf")
+    await line.get_by_text("Stored apart").wait_for()
+    await line.get_by_role("link", name="Have it erased").click()
+    await patient.page.locator("cs-erase button.danger").click()
+    await patient.page.get_by_label("I understand").check()
+    await patient.page.get_by_role("dialog").locator("button.danger").click()
+    await patient.page.locator("cs-erase .rows").wait_for()
+    records = await records_of(cluster.clients[0], patient_id, with_parts=True)
+    assert [record.erased for record in records if is_content(record.record)] == [True]
