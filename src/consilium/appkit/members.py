@@ -68,10 +68,10 @@ async def origins_of(session: Session, record_ids: Sequence[bytes]) -> dict[byte
     }
 
 
-async def has_write_basis(session: Session, patient: bytes) -> bool:
-    """Return whether a new record of the institution would be confirmed in this chart. Raises Refused `rpc.*`."""
+async def has_write_basis(session: Session, institution: bytes, patient: bytes) -> bool:
+    """Return whether a new record of an institution would be confirmed in this chart. Raises Refused `rpc.*`."""
     reason = await CertifiedState(session.rpc).judge(
-        lambda state: reasons.reason_of(state, session.identity, patient, session.clock_ms)
+        lambda state: reasons.reason_of(state, institution, patient, session.clock_ms)
     )
     return reason.kind != reasons.NONE
 

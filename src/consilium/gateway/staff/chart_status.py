@@ -18,12 +18,11 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from consilium.client.certified_state import CertifiedState
+from consilium.appkit.members import has_write_basis
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
-from consilium.contracts.writing import reasons
 from consilium.database.terminology import TableCache
 from consilium.formats.terminology import Tables
 from consilium.gateway.charts.assembly import placeholder_patient
@@ -159,7 +158,7 @@ def routes(
                 **({"closed": True} if is_closed and chart_read is not None else {}),
                 "linked": [account.hex() for account in linked_accounts],
                 **({"role_purpose": requester.purpose} if is_limited else {}),
-                "write_basis": await _has_write_basis(session, institution, patient),
+                "write_basis": await has_write_basis(session, institution, patient),
             }
         )
 
@@ -311,13 +310,3 @@ def _coverage(scope: Scope, compartments: Sequence[bytes], is_limited_by_roles: 
         return "none"
     is_complete = not is_limited_by_roles and (scope.permitted - scope.conditional).issuperset(compartments)
     return "all" if is_complete else "some"
-
-
-async def _has_write_basis(session: Session, institution: bytes, patient: bytes) -> bool:
-    """Return whether the ledger has a reason for this institution to write to the patient's chart, so that a new record
-    would be marked as confirmed.
-    """
-    reason = await CertifiedState(session.rpc).judge(
-        lambda state: reasons.reason_of(state, institution, patient, session.clock_ms)
-    )
-    return reason.kind != reasons.NONE

@@ -206,7 +206,9 @@ async def _require_write_basis(context: Context, resources: Sequence[dict[str, A
     for account in sorted(
         {resource["subject"]["reference"].removeprefix("Patient/") for resource in resources}
     ):
-        if not await members.has_write_basis(context.session, bytes.fromhex(account)):
+        if not await members.has_write_basis(
+            context.session, context.session.identity, bytes.fromhex(account)
+        ):
             problem = (
                 f"your institution has no recent treatment or consent for the account {account}, so no medication "
                 "list would change: check the patient in or ask for consent, and then try again"

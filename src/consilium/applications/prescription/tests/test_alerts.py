@@ -151,6 +151,7 @@ async def _with_warfarin_prescribed_in_the_chart(demo: Demo, visitor: Visitor) -
     await page.get_by_label("How often").select_option(label="Once a day")
     await page.get_by_label("The benefit outweighs the risk").check()
     await page.get_by_label("The patient declines an entry in the chart").check()
+    await page.evaluate("scrollTo(0, 0)")  # Otherwise the fixed banner covers a part of some control.
     await visitor.look("interaction")
     await sign.click()
     await page.get_by_text("Paper slip").click()

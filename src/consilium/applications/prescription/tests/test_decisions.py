@@ -43,6 +43,7 @@ from tests.cluster.ordinary_care_fixtures import (
     search,
     strict_gateway,
 )
+from tests.cluster.patient_fixtures import Patient
 from tests.conftest import reserved_port as reserved_port
 from tests.portal.conftest import (
     browser_program as browser_program,
@@ -280,6 +281,7 @@ async def test_decisions_reach_every_prescription_and_only_the_medicines_readers
     await _only_prescribers_decide(town)
     await _no_unconfirmed_decision(town)
     await _exact_categories(town)
+    await _stop_in_a_linked_account(town)
 
 
 async def _pause_resume_and_stop(town: Town) -> None:
@@ -357,3 +359,28 @@ async def _exact_categories(town: Town) -> None:
     await sdk.consent.grant(town.ada, practice, ["TREAT"], not_after_ms=until_ms, compartments=[hiv])
     assert (await town.decide("stop", "Cetirizine"))["has_outside_orders"]
     assert await town.compartments(await town.find("MedicationStatement", "Cetirizine")) == {hiv}
+
+
+async def _stop_in_a_linked_account(town: Town) -> None:
+    linked, practice = await Patient.new(town.cluster), town.cluster.session(PRACTICE).identity
+    await sdk.consent.grant(linked.session, practice, ["TREAT"], not_after_ms=town.ada.clock_ms + DAY_MS)
+    await linked.record(town.order("Digoxin 0.1 mg") | {"subject": {"reference": f"Patient/{linked.id}"}})
+    await sdk.linking.link(
+        town.cluster.session(HOSPITAL), town.ada.wallet, linked.wallet, vaults=town.cluster.clients
+    )
+    await town.cluster.wait_level()
+    doctor, reason = town.doctors[PRACTICE], {"Access-Reason": "Her earlier account"}
+    orders = await doctor.get(f"/fhir/MedicationRequest?patient={linked.id}", headers=reason)
+    record = f"MedicationRequest/{of_type(orders.json, 'MedicationRequest')[0]['id']}"
+    await LOCAL_POLL.poll(
+        lambda: doctor.get(f"/fhir/Patient/{town.patient}"), lambda reply: linked.id in reply.text
+    )
+    reply = await doctor.post(
+        DECISIONS, {"patient": town.patient, "record": record, "kind": "stop", "reason": "Slow pulse"}
+    )
+    assert reply.status == 200, reply.text
+    summary = await LOCAL_POLL.poll(
+        lambda: doctor.get(f"/fhir/Patient/{linked.id}/$summary", headers=reason),
+        lambda reply: "Digoxin" not in reply.text,
+    )
+    assert (summary.status, "Digoxin" in summary.text) == (200, False)
