@@ -15,7 +15,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.studies import STOW_TYPE, stow_body
-from tests.cluster.application_gateway import RECORD_NUMBERS, Gateway, Reply
+from tests.cluster.application_gateway import RECORD_NUMBERS, Caller, Gateway, Reply
 from tests.cluster.ordinary_care_fixtures import strict_gateway
 
 VIEWER_URL = "https://viewer.example/?study={study}"
@@ -97,6 +97,7 @@ class Region:
     cluster: LocalCluster
     hospital: Archive
     clinic: Archive
+    ehr: Caller
 
     async def patient(self, **elements):
         """Register a patient at the hospital, who gives the clinic the default consent."""
@@ -107,9 +108,12 @@ class Region:
         }
         resource = {"identifier": [number], "name": [{"family": "Quillon", "given": ["Ada"]}]}
         resource |= {"birthDate": "1991-04-12", "gender": "female", **elements}
-        account = await self.hospital.gateway.patient("", "", **resource)
+        self.ehr.token = await self.ehr.new_token()
+        reply = await self.ehr.post("/fhir/Patient", {"resourceType": "Patient", **resource})
+        assert reply.status == 201, reply.text
+        await self.hospital.gateway.anchored(self.ehr, f"Patient/{reply.json['id']}")
         wallet = await asyncio.to_thread(
-            open_wallet, self.cluster.nodes[0].path / "patients" / account.hex(), None
+            open_wallet, self.cluster.nodes[0].path / "patients" / reply.json["id"], None
         )
         session, clinic = self.cluster.session(0, wallet), self.cluster.session(1).identity
         consent, _ = await sdk.consent.grant(
@@ -121,7 +125,9 @@ class Region:
     async def records(self, patient):
         """Return the ids of a patient's records that are not erased."""
         await self.cluster.wait_level()
-        lines = await sdk.history.records_of(self.cluster.clients[0], patient.session.identity)
+        lines = await sdk.history.records_of(
+            self.cluster.clients[0], patient.session.identity, with_parts=True
+        )
         return {line.record for line in lines if not line.erased}
 
 
@@ -132,6 +138,5 @@ async def running_region(**settings):
         strict_gateway(cluster, 0, **settings) as hospital,
         strict_gateway(cluster, 1, viewer_url=VIEWER_URL) as clinic,
     ):
-        yield Region(
-            cluster, *[await Archive.register(gateway, "--retrieves") for gateway in (hospital, clinic)]
-        )
+        archives = [await Archive.register(gateway, "--retrieves") for gateway in (hospital, clinic)]
+        yield Region(cluster, *archives, await hospital.service(scope="system/*.cruds"))

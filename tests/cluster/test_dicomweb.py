@@ -141,7 +141,7 @@ async def test_pydicoms_samples_return_byte_for_byte_or_get_a_clear_refusal(regi
 async def test_the_default_consent_opens_only_ordinary_images(region):
     ada, gateway = await region.patient(), region.hospital.gateway
     ehr, subject = (
-        await gateway.service(scope="system/*.cruds"),
+        region.ehr,
         {"subject": {"reference": f"Patient/{ada.id}"}},
     )
     order = {
@@ -215,7 +215,7 @@ async def test_a_study_outlasts_the_ledgers_chain_of_versions(region):
         await region.hospital.store([file])
         assert await region.hospital.study_sizes(ada.id) == {study_uid(25): count}
     assert await region.hospital.retrieve(f"studies/{study_uid(25)}") == files
-    assert len(await imaging_studies(await region.hospital.gateway.service(scope="system/*.rs"), ada)) == 1
+    assert len(await imaging_studies(region.ehr, ada)) == 1
 
 
 async def test_viewing_a_study_is_one_entry_in_the_log(region):
@@ -293,7 +293,7 @@ async def test_an_interrupted_upload_leaves_nothing_and_no_disk_has_plaintext(re
 
 
 async def test_erasing_a_study_erases_its_images(region):
-    ada, ehr = await region.patient(), await region.hospital.gateway.service(scope="system/*.cruds")
+    ada, ehr = await region.patient(), region.ehr
     record_ids, files = await region.records(ada), list(generate_study(ada.resource, 2, seed=60))
     for file in files:
         await region.hospital.store([file])
@@ -306,7 +306,7 @@ async def test_erasing_a_study_erases_its_images(region):
 
 
 async def test_a_study_cannot_be_edited_but_can_be_deleted_and_sent_again(region):
-    ada, ehr = await region.patient(), await region.hospital.gateway.service(scope="system/*.cruds")
+    ada, ehr = await region.patient(), region.ehr
     await region.hospital.store(files := list(generate_study(ada.resource, 2, seed=65)))
     (study,) = await imaging_studies(ehr, ada)
     path = f"/fhir/ImagingStudy/{study['id']}"

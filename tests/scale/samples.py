@@ -359,6 +359,9 @@ class Samples:
         """Return the samples by name. `plain_paths` are the GET routes without parameters."""
         samples: dict[str, Sample] = {}
         requests = [(role, "GET", path, None) for role, paths in GETS.items() for path in paths.split()]
+        requests += [
+            ("doctor", "GET", path + "?PatientID={patient}", None) for path in fuzzing_samples.image_paths(0)
+        ]
         requests += [(role, "POST", path, body) for role, path, body in POSTS]
         needs_query = {
             path.partition("?")[0] for _, method, path, _ in requests if "?" in path or method == "POST"

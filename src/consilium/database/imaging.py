@@ -131,8 +131,8 @@ class ImagingStore:
         with self.database.write() as transaction:
             _delete_parts(transaction, [part.id])
 
-    def add_waiting(self, part: Part, files_by_uid: Mapping[str, Iterable[bytes]], now_ms: int) -> int:
-        """Store files that are new to a part, and return the number of bytes that now wait for it."""
+    def add_waiting(self, part: Part, files_by_uid: Mapping[str, Iterable[bytes]], now_ms: int) -> None:
+        """Store files that are new to a part."""
         owner = self.database.patient_ref(part.patient)
         with self.database.write() as transaction:
             for uid, pieces in files_by_uid.items():
@@ -141,8 +141,12 @@ class ImagingStore:
                 transaction.upsert(
                     WAITING, row | {"size": len(file), "file": transaction.encrypt(owner, file)}
                 )
-            total = sa.select(sa.func.sum(WAITING.c.size)).where(WAITING.c.part == part.id)
-            return int(transaction.execute(total).scalar_one())
+
+    def waiting_bytes(self, part: Part) -> int:
+        """Return the size of a part's waiting files."""
+        query = sa.select(sa.func.sum(WAITING.c.size)).where(WAITING.c.part == part.id)
+        with self.database.read() as transaction:
+            return int(transaction.execute(query).scalar() or 0)
 
     def waiting_keys(self, part: Part) -> list[bytes]:
         """Return the keys of a part's waiting files, oldest first."""

@@ -82,7 +82,10 @@ async def running_orthanc(folder, gateway_origin, user, password):
         program, folder / "orthanc.json", env=environment, cwd=folder
     )
     try:
-        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=1_800)) as http:
+        connector = aiohttp.TCPConnector(force_close=True)  # Orthanc drops idle connections within a second.
+        async with aiohttp.ClientSession(
+            connector=connector, timeout=aiohttp.ClientTimeout(total=1_800)
+        ) as http:
             orthanc = Orthanc(f"http://127.0.0.1:{port}", process.pid, http)
             assert await STARTUP.poll(orthanc.is_ready)
             assert {link.laddr.ip for link in psutil.Process(process.pid).net_connections()} == {"127.0.0.1"}

@@ -1,7 +1,7 @@
 """The stored form of a study (docs/adr/0232-dicomweb.md).
 
 An ImagingStudy refers to batches. A batch is one run of bytes that is cut into content records of equal size, and an
-index that says where each file lies in that run.
+index with the offset of each file.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ class IndexedInstance(msgspec.Struct, frozen=True, rename="camel"):
     columns: int | None
     bits: int | None
     size: Count
-    sha256: str = ""
+    digest: str = ""
+    """The BLAKE2b-256 hash of the file, in hexadecimal."""
     offset: Count = 0
     details: Span = (0, 0)
 

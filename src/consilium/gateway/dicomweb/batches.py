@@ -31,14 +31,14 @@ class StoredInstance(NamedTuple):
     """An instance in an opened batch."""
 
     entry: IndexedInstance
-    index: BatchIndex
+    batch_index: BatchIndex
     batch: Batch
     contents: OpenContents
 
     @property
     def series(self) -> Elements:
         """The attributes of its series."""
-        return self.index.series.get(self.entry.series, {})
+        return self.batch_index.series.get(self.entry.series, {})
 
     def extent(self, span: Span | None = None) -> Extent:
         """Return the place of the file, or of some of its bytes."""
@@ -128,7 +128,7 @@ class BatchReader:
 def _cuts(extents: Sequence[Extent]) -> Iterator[tuple[_Record, int, int, int]]:
     """Yield each piece's record, the position of its extent, and its start and end in the record."""
     for position, (instance, offset, remaining_bytes) in enumerate(extents):
-        pack_bytes, content_ids = instance.index.pack_bytes, instance.batch.content_ids
+        pack_bytes, content_ids = instance.batch_index.pack_bytes, instance.batch.content_ids
         if offset + remaining_bytes > pack_bytes * len(content_ids):
             raise _damaged()
         while remaining_bytes:

@@ -46,6 +46,7 @@ from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.sender_addresses import sender_base
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 
 WAITING_BYTES_MAX: Final = 8 * PACK_BYTES
@@ -54,6 +55,7 @@ LOCK_TIMEOUT_S: Final = 600.0
 RECORDING_WAIT_S: Final = 30.0
 """After this time, a request is answered while its ImagingStudy is still in the ingestion queue."""
 CERTIFICATION: Final = Retry(first_s=0.02, max_s=0.5)
+FLUSH_BACKOFF: Final = Retry(first_s=5.0, max_s=3_600.0)
 _SENDER: Final = sender_of("the DICOMweb service")
 
 _log = structlog.get_logger("gateway")
@@ -80,6 +82,8 @@ class StudyRecorder:
         self._classifier = ImportClassifier(services.session, journal, table_of(services.database.config))
         self._earlier_classes = EarlierClasses(journal, services.session.wallet)
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self._failed_flushes: dict[bytes, tuple[int, float]] = {}
+        """For each part whose files could not be recorded, the number of failures and the time of the next attempt."""
 
     @asynccontextmanager
     async def upload(self, size_bytes: int = 0) -> AsyncIterator[Upload]:
@@ -119,13 +123,19 @@ class StudyRecorder:
 
     async def flush(self, waiting_part: Part) -> bool:
         """Record a study's waiting files. If that fails, log the reason, keep them, and return False."""
+        failure_count, next_attempt_s = self._failed_flushes.get(waiting_part.id, (0, 0.0))
+        if monotonic_s() < next_attempt_s:
+            return False
         try:
             async with self._locked(waiting_part.patient, waiting_part.study_uid):
                 for part in await self._current_parts(waiting_part.patient, waiting_part.study_uid):
                     await self._record_waiting(part, part)
         except Refused as refusal:
             _log.warning("gateway.images_waiting", code=refusal.code)
+            next_attempt_s = monotonic_s() + FLUSH_BACKOFF.delay_s(failure_count + 1)
+            self._failed_flushes[waiting_part.id] = (failure_count + 1, next_attempt_s)
             return False
+        self._failed_flushes.pop(waiting_part.id, None)
         return True
 
     @asynccontextmanager
@@ -186,14 +196,13 @@ class StudyRecorder:
         return list(files_by_uid.values()), known_uids & files_by_uid.keys()
 
     async def _hold(self, part: Part, upload: Upload, files: Sequence[ReceivedFile]) -> None:
+        if await self._database.query(self._store.waiting_bytes, part) >= WAITING_BYTES_MAX:
+            await self._record_waiting(part, part)
+            files, _ = await self._without_repeats([part], files)
         pieces_by_uid = {
             file.entry.uid: upload.contents.read(file.content[: file.entry.size]) for file in files
         }
-        waiting_bytes = await self._database.run(
-            self._store.add_waiting, part, pieces_by_uid, self._session.clock_ms
-        )
-        if waiting_bytes >= WAITING_BYTES_MAX:
-            await self._record_waiting(part, part)
+        await self._database.run(self._store.add_waiting, part, pieces_by_uid, self._session.clock_ms)
 
     async def _record_waiting(self, source: Part, target: Part) -> None:
         async def pieces(key: bytes) -> AsyncIterator[bytes]:
@@ -276,4 +285,4 @@ def _address(part: Part) -> str:
 
 
 def _digests(files: Sequence[ReceivedFile]) -> dict[str, str]:
-    return {file.entry.uid: file.entry.sha256 for file in files}
+    return {file.entry.uid: file.entry.digest for file in files}

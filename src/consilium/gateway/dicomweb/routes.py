@@ -92,7 +92,7 @@ class DicomWeb:
         )
 
     async def _viewer(self, request: web.Request) -> web.StreamResponse:
-        await authenticate_request(request, self._token_resolver)
+        require_scope(await authenticate_request(request, self._token_resolver), "r", "ImagingStudy")
         return web.json_response({"url": self._viewer_url}, headers=PRIVATE)
 
     async def _loaded(self) -> Handlers | None:

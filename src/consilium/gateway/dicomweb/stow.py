@@ -98,7 +98,7 @@ async def store(studies: Studies, request: web.Request, requester: FhirRequester
             request_facts.report(patients=[patient])
             try:
                 retrieved_digests = await _retrieved_digests(studies, requester, patient, study_uid)
-                if new_files := [file for file in files if file.entry.sha256 not in retrieved_digests]:
+                if new_files := [file for file in files if file.entry.digest not in retrieved_digests]:
                     await studies.recorder.add(requester, patient, upload, new_files)
                 report.stored(files)
             except Refused as refusal:
@@ -147,7 +147,7 @@ async def _retrieved_digests(
     if (
         not may_read(requester, "ImagingStudy")
         or patient not in await query(tables.patients_of, study_uid)
-        or await query(tables.parts_of, patient, study_uid)
+        or len(await query(tables.parts_of, patient, study_uid)) > 0
     ):
         return set()
     try:
@@ -158,7 +158,7 @@ async def _retrieved_digests(
         if kind_of(refusal).status >= 500:
             raise
         return set()
-    return {instance.entry.sha256 for instance in instances}
+    return {instance.entry.digest for instance in instances}
 
 
 def _reference(file: ReceivedFile) -> dict[str, Any]:

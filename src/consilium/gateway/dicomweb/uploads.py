@@ -99,10 +99,10 @@ class Upload:
                 self.contents.read(span),
             )
         entry, details, inflated = self._reader.read(file, len(span))
-        digest = hashlib.sha256()
+        digest = hashlib.blake2b(digest_size=32)
         for piece in pieces:
             digest.update(piece)
-        entry = msgspec.structs.replace(entry, sha256=digest.hexdigest())
+        entry = msgspec.structs.replace(entry, digest=digest.hexdigest())
         return entry, self._summarise(details.attributes), msgspec.json.encode(details), inflated
 
     def _summarise(self, attributes: Elements) -> Summary:

@@ -21,7 +21,6 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.PUBLIC: tuple(OPEN_ROUTES),
     OperationClass.WORKSPACE: (
         "/apps/permissions",
-        "GET /dicomweb/viewer",
         "/smart/shift",
         "/staff/patients",
         "/staff/people",
@@ -38,6 +37,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.LOOKUP: ("/fhir/Patient/$ihe-pix", "/fhir/Patient/$match", "/staff/patients/_search"),
     OperationClass.READ: (
         *DICOMWEB_READS,
+        "GET /dicomweb/viewer",
         "GET /fhir/{type}",
         "/fhir/{type}/_search",
         "GET /fhir/{type}/{id}",

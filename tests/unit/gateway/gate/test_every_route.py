@@ -80,7 +80,7 @@ async def test_every_route_passes_the_gate(database, tmp_path):
             expected = {"unknown": "gateway.unauthorised", "suspended": "identity.suspended"}
             if not path.startswith(WITHOUT_SCOPE) and path != "/fhir":  # A Bundle's entries have the scopes.
                 expected["no-scope"] = "gateway.out_of_scope"
-            if (options := app[ROUTE_OPTIONS].get(route.handler)) is not None:
+            if (options := app[ROUTE_OPTIONS].get(route.handler)) is not None and options.application:
                 expected["no-scope"] = "gateway.no_permission"
             if path.startswith("/apps/"):
                 expected = {token: 403 if token == "no-scope" else 401 for token in expected}
@@ -112,7 +112,7 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             template = route.resource.canonical.removesuffix("{slash}")
             if template in OPEN_ROUTES or route.method == "HEAD":
                 continue
-            is_application = route.handler in app[ROUTE_OPTIONS]
+            is_application = route.handler in app[ROUTE_OPTIONS] and not template.startswith("/dicomweb/")
             if await is_refused(route.method, await path_to(app, route)):
                 assert not is_application, template
             elif not is_application:
