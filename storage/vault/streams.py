@@ -12,8 +12,8 @@ from consilium.storage import schema
 from consilium.storage.kv import KeyValue
 from consilium.storage.vault.port import PIECE_BYTES, STREAM_BYTES_MAX
 
-TABLE_BYTES: Final = 4 * 1024 * 1024
-"""The size of the vault's tables. It is small, because open tables are memory-mapped and a large file spans many."""
+TABLE_BYTES: Final = 2 * 1024 * 1024
+"""The size of the vault's tables. It is small, because reading a large file keeps 64 of them memory-mapped."""
 _UNUSED_PREFIX: Final = b"\xff"
 
 
