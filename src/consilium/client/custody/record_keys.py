@@ -17,8 +17,7 @@ from consilium.runtime.transient_errors import is_node_error
 
 RANGE_BYTES: Final = 2 * 1024 * 1024
 """The size of one request. It is a multiple of the vault's pieces, so the node reads none of them twice."""
-FAILOVER: Final = Retry(first_s=0.25, max_s=4.0)
-ROUNDS_MAX: Final = 4
+FAILOVER: Final = Retry(first_s=0.25, max_s=4.0, attempts=4)
 """How often each source is tried without progress during an outage."""
 
 RangeSource = Callable[[int, int], Awaitable[bytes]]
@@ -62,13 +61,14 @@ class RecordKey:
             + stream.sealed_size(self.header.payload_bytes)
         )
         remaining_bytes, last_piece = self.header.payload_bytes, b""
-        turn = failures = 0
+        turn, failures, rounds = 0, 0, FAILOVER.schedule()
         while not decryptor.is_complete():
             pieces = _ranges(sources[turn % len(sources)], decryptor.resume_offset, size)
             try:
                 async for ciphertext in pieces:
                     if piece := await asyncio.to_thread(decryptor.feed, ciphertext):
-                        failures, remaining_bytes = 0, remaining_bytes - len(piece)
+                        failures, rounds = 0, FAILOVER.schedule()
+                        remaining_bytes -= len(piece)
                         if remaining_bytes:
                             yield piece
                         else:
@@ -76,11 +76,10 @@ class RecordKey:
                 decryptor.feed(b"")  # This reports damage that followed the last valid chunk.
             except Refused as refusal:
                 turn, failures = turn + 1, failures + 1
-                if failures >= len(sources) * (ROUNDS_MAX if is_node_error(refusal) else 1):
+                has_tried_all = failures % len(sources) == 0
+                if has_tried_all and not (is_node_error(refusal) and await rounds.pause()):
                     raise
                 decryptor.discard_partial_chunk()
-                if failures >= len(sources):
-                    await asyncio.sleep(FAILOVER.delay_s(failures // len(sources)))
             finally:
                 await pieces.aclose()
         decryptor.finish()

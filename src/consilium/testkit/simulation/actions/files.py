@@ -6,7 +6,7 @@ from random import Random
 from typing import Final, Self
 
 from consilium.gateway.files.uploads import INLINE_BYTES_MAX
-from consilium.testkit.simulation.actions.charts import clinicians
+from consilium.testkit.simulation.actions.people import clinicians
 from consilium.testkit.simulation.declarations import Action, pick
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Item
