@@ -140,9 +140,9 @@ async def exported_document(hospitals: Hospitals, endpoint: Endpoint) -> Any:
         "actual": True,
         "member": [{"entity": {"reference": hospitals.subject}}],
     }
-    group_id = json.loads(await call(endpoint, "POST", "Group", 201, group))["id"]
+    await call(endpoint, "PUT", "Group/ward", 201, {**group, "id": "ward"})
     async with endpoint.http.get(
-        f"{endpoint.url}/Group/{group_id}/$export?_type=DocumentReference", headers=headers
+        f"{endpoint.url}/Group/ward/$export?_type=DocumentReference", headers=headers
     ) as response:
         status_path = response.headers["Content-Location"].removeprefix(f"{endpoint.url}/")
     await until_status(endpoint, status_path, 200, 60)

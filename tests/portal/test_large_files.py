@@ -35,7 +35,8 @@ async def test_large_files_are_fetched_on_opening_and_erased_with_their_document
         [Payload(json.dumps(binary).encode(), HeaderFields("Binary", "", "application/fhir+json"))],
     )
     await import_chart(
-        cluster, document("Large scan", "application/pdf", pdf("Broken wrist") + b"\n" * 4_000_000)
+        cluster,
+        document("Large scan", "application/pdf", pdf("Broken wrist") + b"\n" * 4_000_000, released=False),
     )
 
     requested = []
