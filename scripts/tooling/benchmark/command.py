@@ -29,6 +29,7 @@ from scripts.tooling.benchmark import (
     gateways,
     genomes,
     growth,
+    imaging,
     inbox,
     journal,
     observers,
@@ -80,7 +81,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|inbox|state",
+        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|inbox|imaging|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
@@ -125,6 +126,9 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
     growth.add_options(commands.add_parser("growth", help="what requests cost with ten times the data"))
     inbox.add_options(commands.add_parser("inbox", help="from an HL7 v2 result to another hospital's inbox"))
+    imaging.add_options(
+        commands.add_parser("imaging", help="a large study and file between gateways, and Orthanc")
+    )
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
     for name in commands.choices.keys() - {"figures"}:
@@ -386,6 +390,8 @@ def main() -> int:
         measurements = asyncio.run(growth.run(options, progress))
     elif options.command == "inbox":
         measurements = asyncio.run(inbox.run(options, progress))
+    elif options.command == "imaging":
+        measurements = asyncio.run(imaging.run(options, progress))
     elif options.command == "steps":
         measurements = steps.run(options, progress)
     else:

@@ -149,7 +149,7 @@ async def run_command(
     process = subprocess.Popen([*COMMAND, *arguments, "--json"], stdout=subprocess.PIPE)  # noqa: ASYNC220
     if kill_when is not None:
         await _until(lambda: kill_when() or process.poll() is not None)
-        peak_mib = _peak(process.pid)
+        peak_mib = peak_resident_mib(process.pid)
         process.send_signal(signal.SIGKILL)
         await asyncio.to_thread(process.communicate)
         if process.returncode != -signal.SIGKILL:
@@ -188,10 +188,14 @@ def _delete_envelope(folder: Path, envelope_hash: bytes) -> None:
 
 def _peaks(cluster: LocalCluster) -> list[int | None]:
     """Return the peak memory of each node since it was started, in MiB."""
-    return [None if (pid := cluster.pid(index)) is None else _peak(pid) for index in range(cluster.size)]
+    return [
+        None if (pid := cluster.pid(index)) is None else peak_resident_mib(pid)
+        for index in range(cluster.size)
+    ]
 
 
-def _peak(pid: int) -> int | None:
+def peak_resident_mib(pid: int) -> int | None:
+    """Return the peak resident memory of a process, or None if the system does not report it."""
     try:
         match = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text(encoding="ascii"))
     except OSError:

@@ -108,7 +108,7 @@ function studyReports(context: ChartContext, entry: PortalEntry): unknown {
   const reports = reportsOf(context.chart, entry);
   if (!reports.length) return html`<p class="soft">${t("chart.noReport")}</p>`;
   return html`<ul class="lines">${reports.map((report) => html`<li><div class="heading">${entryHeading(context, report)}</div>
-    ${resultTable(report)}${attachments(context, report)}${entryFacts(report)}</li>`)}</ul>`;
+    <div class="details">${resultTable(report)}${attachments(context, report)}${entryFacts(report)}</div></li>`)}</ul>`;
 }
 
 /** Renders the details of a record. Its FHIR source comes last, and is expanded only if the description is incomplete. */

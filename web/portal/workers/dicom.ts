@@ -1,5 +1,6 @@
 // Decodes DICOM images for imaging/wallet-images.ts. It keeps the last file, so that the page sends a file with many frames only once.
 
+import "../imaging/quiet-console.ts";
 import { DicomImage, NativePixelDecoder, WindowLevel } from "dcmjs-imaging";
 
 export interface FrameRequest {

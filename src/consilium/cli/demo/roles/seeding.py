@@ -14,7 +14,16 @@ import structlog
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoPatient, DemoRole, DemoSite
 from consilium.cli.demo import doctor
-from consilium.cli.demo.roles import care_plan, family, main_patient, oversight, patients, specialist, uploads
+from consilium.cli.demo.roles import (
+    care_plan,
+    family,
+    imaging,
+    main_patient,
+    oversight,
+    patients,
+    specialist,
+    uploads,
+)
 from consilium.cli.demo.roles.application_view import ApplicationView
 from consilium.cli.demo.roles.institutions import Institution
 from consilium.cli.demo.roles.page import PATIENT_ROLE
@@ -28,6 +37,7 @@ STEP_TIMEOUT_S: Final = 600.0
 PATIENT_LIST: Final = "ward"
 BUILT_IN: Final[Mapping[str, ModuleType]] = {
     "audit": oversight,
+    "imaging": imaging,
     "plans": care_plan,
     "referrals": specialist,
     "uploads": uploads,
@@ -83,7 +93,8 @@ def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
     """Import the `demo_data` modules of all applications, or of those named in `only`. This call blocks.
 
     Built-in modules count as applications: `audit` for the operator console and the audit workspace, `plans` for the
-    patient's care plan, `referrals` for the doctor to whom she is referred, and `uploads` for her own records.
+    patient's care plan, `referrals` for the doctor to whom she is referred, `imaging` for her scan, and `uploads` for
+    her own records.
     """
     built_in = {name: module for name, module in BUILT_IN.items() if only is None or name in only}
     applications = {
