@@ -5,6 +5,7 @@ import io
 import json
 import zipfile
 from dataclasses import replace
+from itertools import zip_longest
 from urllib.parse import urlsplit
 
 import numpy as np
@@ -100,42 +101,54 @@ async def test_dicomweb_client_works_with_its_defaults(region):
         await asyncio.to_thread(use, DICOMwebClient(region.hospital.url, session))
 
 
+async def check_sample(archive, query, path):
+    """Compare a stored sample with its file, and return whether its pixels could be decoded."""
+    name, dataset = path.name, pydicom.dcmread(path)
+    url = f"studies/{dataset.StudyInstanceUID}/series/{dataset.SeriesInstanceUID}"
+    url += f"/instances/{dataset.SOPInstanceUID}"
+    assert await archive.retrieve(url + query) == [path.read_bytes()], name
+    assert (await archive.get(f"{url}/metadata{query}")).json[0]["00080016"]["Value"] == [dataset.SOPClassUID]
+    last_frame = f"{url}/frames/{dataset.get('NumberOfFrames') or 1}"
+    try:
+        pixels = pydicom.pixels.pixel_array(dataset, index=(dataset.get("NumberOfFrames") or 1) - 1)
+    except (AttributeError, RuntimeError, TypeError, ValueError):
+        assert (await archive.get(f"{url}/rendered{query}")).code == "dicom.not_acceptable", name
+        return False
+    picture = await archive.get(f"{last_frame}/rendered{query}", "image/png")
+    assert picture.status == 200, (name, picture.text)
+    rendered = np.asarray(Image.open(io.BytesIO(picture.body)))
+    assert rendered.shape[:2] == pixels.shape[:2], name
+    if pixels.ndim == 3 and dataset.BitsStored == 8:
+        assert (rendered == pixels).all(), name
+    elif pixels.ndim == 2 and dataset.BitsAllocated > 1:
+        (frame,) = await archive.retrieve(last_frame + query, UNCOMPRESSED)
+        assert frame == pixels.astype(pixels.dtype.newbyteorder("<")).tobytes(), name
+    return True
+
+
 @pytest.mark.timeout(600)
 @pytest.mark.filterwarnings("ignore::UserWarning:pydicom")
 async def test_pydicoms_samples_return_byte_for_byte_or_get_a_clear_refusal(region):
-    patients, decoded_count, archive = {}, 0, region.hospital
+    archive, groups, places = region.hospital, {}, asyncio.Semaphore(6)
     for name, reason in REFUSALS.items():
         assert reason in (await archive.store([SAMPLES[name].read_bytes()], status=409)).text, name
-    for name, path in VALID.items():
+    for path in VALID.values():
         dataset = pydicom.dcmread(path)
-        demographics = demographics_of(dataset[0x00100010:0x00100041].to_json_dict())
-        if (key := json.dumps(demographics)) not in patients:
-            patients[key] = await region.patient(**demographics)
-        query = f"?PatientID={patients[key].id}"  # Many samples have no Patient ID, or share one.
-        await archive.store([path.read_bytes()], f"studies{query}")
-        url = f"studies/{dataset.StudyInstanceUID}/series/{dataset.SeriesInstanceUID}"
-        url += f"/instances/{dataset.SOPInstanceUID}"
-        assert await archive.retrieve(url + query) == [path.read_bytes()], name
-        assert (await archive.get(f"{url}/metadata{query}")).json[0]["00080016"]["Value"] == [
-            dataset.SOPClassUID
-        ]
-        last_frame = f"{url}/frames/{dataset.get('NumberOfFrames') or 1}"
-        try:
-            pixels = pydicom.pixels.pixel_array(dataset, index=(dataset.get("NumberOfFrames") or 1) - 1)
-        except (AttributeError, RuntimeError, TypeError, ValueError):
-            assert (await archive.get(f"{url}/rendered{query}")).code == "dicom.not_acceptable", name
-            continue
-        picture = await archive.get(f"{last_frame}/rendered{query}", "image/png")
-        assert picture.status == 200, (name, picture.text)
-        rendered = np.asarray(Image.open(io.BytesIO(picture.body)))
-        assert rendered.shape[:2] == pixels.shape[:2], name
-        if pixels.ndim == 3 and dataset.BitsStored == 8:
-            assert (rendered == pixels).all(), name
-        elif pixels.ndim == 2 and dataset.BitsAllocated > 1:
-            (frame,) = await archive.retrieve(last_frame + query, UNCOMPRESSED)
-            assert frame == pixels.astype(pixels.dtype.newbyteorder("<")).tobytes(), name
-        decoded_count += 1
-    assert decoded_count > 80
+        demographics = json.dumps(demographics_of(dataset[0x00100010:0x00100041].to_json_dict()))
+        groups.setdefault(demographics, {}).setdefault(dataset.SOPInstanceUID, []).append(path)
+
+    async def check_patient(demographics, paths_by_uid):
+        decoded_count = 0
+        async with places:
+            # Many samples have no Patient ID, or share one.
+            query = f"?PatientID={(await region.patient(**json.loads(demographics))).id}"
+            for encodings in zip_longest(*paths_by_uid.values()):  # Files with one UID replace each other.
+                paths = list(filter(None, encodings))
+                await archive.store([path.read_bytes() for path in paths], f"studies{query}")
+                decoded_count += sum([await check_sample(archive, query, path) for path in paths])
+        return decoded_count
+
+    assert sum(await asyncio.gather(*(check_patient(*group) for group in groups.items()))) > 80
 
 
 async def test_the_default_consent_opens_only_ordinary_images(region):

@@ -64,17 +64,19 @@ class Studies:
     contents: ContentReader
     batches: BatchReader
 
-    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
-        """Open a chart with its merged accounts. Files that wait at this institution are recorded first."""
+    async def chart(self, requester: FhirRequester, patient: bytes, study_uid: str = "") -> OpenChart:
+        """Open a chart with its merged accounts, after recording the waiting files of one study or of all."""
+        # This query comes first, because the background job may record the files while the chart opens.
+        parts = await self.services.database.query(self.store.waiting_parts, patient)
         chart = await self._open(requester, patient)
-        if not (
-            waiting_parts := await self.services.database.query_shared(self.store.waiting_parts, patient)
-        ):
+        if not (waiting_parts := [part for part in parts if study_uid in ("", part.study_uid)]):
             return chart
         is_flushed = False
         with suppress(TimeoutError):
             flushes = asyncio.shield(asyncio.gather(*map(self.recorder.flush, waiting_parts)))
             is_flushed = all(await asyncio.wait_for(flushes, FLUSH_WAIT_S))
+        if not is_flushed and study_uid in studies_in(chart):
+            raise Refused("gateway.unreachable", "some of the study's images are still being recorded")
         return await self._open(requester, patient) if is_flushed else replace(chart, is_incomplete=True)
 
     async def _open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
@@ -107,7 +109,7 @@ class Studies:
                 patients = [chart.patient for chart in open_charts if uid in studies_in(chart)]
         studies = []
         for patient in await self.services.gate.one_per_patient(patients):
-            chart = await self.chart(requester, patient)
+            chart = await self.chart(requester, patient, uid)
             if study := studies_in(chart).get(uid):
                 studies.append(study)
             elif chart.is_incomplete:
