@@ -50,7 +50,6 @@ from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.dicomweb.routes import POLL_INTERVAL_S as IMAGES_INTERVAL_S, DicomWeb
 from consilium.gateway.files.reading import ContentReader
-from consilium.gateway.files.uploads import UPLOADS, Uploads
 from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
@@ -87,6 +86,7 @@ from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
+from consilium.gateway.writes.uploads import UPLOADS, Uploads
 from consilium.ingest.classification.institution_table import network_table_of, table_of
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.journal import IntakeJournal

@@ -29,13 +29,12 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.files import downloads
 from consilium.gateway.gate.token_limits import (
     may_read,
     require_any_read_scope,
     require_scope,
 )
-from consilium.gateway.rest import documents, history
+from consilium.gateway.rest import documents, downloads, history
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, chart_of, self_of
 from consilium.gateway.rest.authentication import (
     TokenResolver,

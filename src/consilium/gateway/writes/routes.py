@@ -23,7 +23,6 @@ from consilium.formats.fhir import definitions
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.files.uploads import UPLOADS, is_raw_upload
 from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
@@ -43,6 +42,7 @@ from consilium.gateway.writes.requests import (
     result_outcome,
 )
 from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.gateway.writes.uploads import UPLOADS, is_raw_upload
 from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_node_error
