@@ -17,9 +17,8 @@ from consilium import sdk
 from consilium.client.content_ids import is_content, is_listing
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.documents import listings
-from consilium.client.operations.charts import files
+from consilium.client.operations.charts import erasure, files
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import erasure
 from consilium.client.operations.records.records import Payload, import_records
 from consilium.client.wallet import Wallet
 from consilium.runtime.retry import Retry

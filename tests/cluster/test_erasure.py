@@ -14,9 +14,8 @@ from pathlib import Path
 import pytest
 
 from consilium.appkit import plugins
-from consilium.client.operations.charts import access
+from consilium.client.operations.charts import access, erasure as erasing
 from consilium.client.operations.consent import consent
-from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import Certified, verify_certificate
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import (

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from consilium.client.crypto.envelope import Context, HeaderFields
-from consilium.client.operations.records import erasure, records as recording
+from consilium.client.operations.charts import erasure
+from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Payload
 from consilium.client.operations.records.studies import record_study
 from consilium.client.wallet import Wallet

@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from consilium.client.crypto.envelope import HeaderFields
-from consilium.client.operations.charts import charts
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.charts import charts, erasure
+from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST

@@ -7,7 +7,7 @@ import shutil
 import aiohttp
 import pytest
 
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import erasure
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.database import open_database
 from consilium.testkit.local_cluster import LocalCluster

@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client.operations.charts import disclosures
+from consilium.client.operations.charts import disclosures, erasure
 from consilium.client.operations.consent import emergency
-from consilium.client.operations.records import erasure
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.emergency import GLASSES
 from consilium.node.portal.pages import single_file

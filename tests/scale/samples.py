@@ -17,10 +17,10 @@ from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.roles import family
 from consilium.client import drafts, patient_requests
-from consilium.client.operations.charts import own_records, patient_data
+from consilium.client.operations.charts import erasure, own_records, patient_data
 from consilium.client.operations.identity import staff
 from consilium.client.operations.network import credentials, governance, history
-from consilium.client.operations.records import erasure, writing
+from consilium.client.operations.records import writing
 from consilium.client.patient_calls import PatientChannel
 from consilium.client.rpc import readings
 from consilium.client.rpc.patient_requests import LIST_CORRECTIONS, CorrectionRequests

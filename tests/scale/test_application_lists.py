@@ -17,7 +17,7 @@ from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.tests.delivery_fixtures import journey as journey
 from consilium.applications.prescription.tests.slip_store_fixtures import CLAIMED, PHARMACY
 from consilium.applications.prescription.workflows.slip_store import SlipStore
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import erasure
 from consilium.contracts.api import DAY_MS, GENERAL
 from consilium.database import versions
 from consilium.database.schema import COUNTERS, STORES

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from consilium.client.linking.accounts import links_of
     from consilium.client.notifications import notify
     from consilium.client.operations.charts import charts, files, research
+    from consilium.client.operations.charts.erasure import require_linkable, retain_by_default
     from consilium.client.operations.charts.patient_data import (
         conditions_of,
         data_of,
@@ -47,7 +48,6 @@ if TYPE_CHECKING:
     )
     from consilium.client.operations.network.rules import contract_version, shared_version
     from consilium.client.operations.records import corrections, records
-    from consilium.client.operations.records.erasure import require_linkable, retain_by_default
     from consilium.client.operations.records.records import (
         Payload,
         class_map_from,

@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from consilium.client.operations.charts import charts
+from consilium.client.operations.charts import charts, erasure
 from consilium.client.operations.consent import representation
 from consilium.client.operations.identity import managed
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import corrections, epochs, erasure, records, writing
+from consilium.client.operations.records import corrections, epochs, records, writing
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import GENERAL, HIV

@@ -10,8 +10,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from consilium.client.operations.records import corrections, erasure, records as recording
-from consilium.client.operations.records.erasure import erasures_of
+from consilium.client.operations.charts import erasure
+from consilium.client.operations.charts.erasure import erasures_of
+from consilium.client.operations.records import corrections, records as recording
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import ADOLESCENT, HIV, RESTRICTED
 from consilium.contracts.writing.corrections import VERSIONS_MAX

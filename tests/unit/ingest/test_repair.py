@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
 from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets

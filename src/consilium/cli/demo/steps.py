@@ -10,8 +10,7 @@ from pathlib import Path
 from consilium.cli.demo.canaries import files_below, find, forms_of, needles_of, words_in
 from consilium.cli.demo.tally import DemoFailed
 from consilium.client.events import events_of
-from consilium.client.operations.charts import disclosures
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import disclosures, erasure
 from consilium.client.operations.records.erasure_certificate import Certified, verify_certificate
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session

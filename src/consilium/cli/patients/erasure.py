@@ -34,7 +34,7 @@ from consilium.cli.patients.erasure_output import (
 from consilium.cli.patients.retained_data import describe_retained, retained_value
 from consilium.cli.records.erased_keys import renew_after_erasure
 from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.records import erasure as erasing
+from consilium.client.operations.charts import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
 from consilium.client.rpc import Committed
 from consilium.client.session import Session

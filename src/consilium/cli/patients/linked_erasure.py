@@ -8,8 +8,7 @@ from typing import Any
 from consilium.appkit.cli.output import Report
 from consilium.client.linking.accounts import as_patient
 from consilium.client.linking.person import describe_unreached
-from consilium.client.operations.charts import charts, patient_data
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import charts, erasure, patient_data
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.erasure.erasure_types import ErasureBasis

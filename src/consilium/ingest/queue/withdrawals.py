@@ -13,7 +13,7 @@ from typing import Final
 
 import structlog
 
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import Inbox

@@ -11,7 +11,8 @@ import msgspec
 import pytest
 
 from consilium.appkit import PUBLIC, FhirOperation, Job, Response, Role, Route, RouteError, Routes
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.charts import erasure
+from consilium.client.operations.records import records
 from consilium.gateway.applications import wiring
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.core.requester import FhirRequester

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from consilium.client.operations.charts import erasure
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import corrections, erasure
+from consilium.client.operations.records import corrections
 from consilium.contracts.kernel.classes import SUBSTANCE_USE
 from consilium.gateway.charts.listing import lines_of
 from consilium.testkit.memory.network import later, network

@@ -8,9 +8,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from consilium.client.operations.charts import erasure
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network import credentials
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.records import records
 from consilium.contracts.access.consent import Provision
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.core.requester import FhirRequester

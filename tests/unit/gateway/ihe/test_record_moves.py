@@ -6,9 +6,9 @@ from unittest import mock
 
 import pytest
 
+from consilium.client.operations.charts import erasure
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import erasure
 from consilium.client.operations.records.records import enrol, general_compartment
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.records.records import RECORDS

@@ -6,10 +6,9 @@ import pytest
 from joserfc import jwt
 from joserfc.jwk import KeySet
 
-from consilium.client.operations.charts import guests
+from consilium.client.operations.charts import erasure, guests
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network.history import accesses_of, consents_of
-from consilium.client.operations.records import erasure
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.gateway.patient_apps.choices import TYPES
 from consilium.gateway.smart.clients import digest_secret

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from consilium.client.operations.charts import erasure
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import erasure
 from consilium.client.wallet import Wallet
 from consilium.ingest.intake import BundleFile, FileImportResult, Intake
 from consilium.ingest.matching.fingerprints import canonical_content, parse

@@ -12,7 +12,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from consilium.appkit import plugins
-from consilium.client.operations.records.erasure import erasures_of
+from consilium.client.operations.charts.erasure import erasures_of
 from consilium.database import Database
 from consilium.formats.person_matching.traits import SALT_BYTES, read_traits
 from consilium.gateway.mllp import message_store as messages

@@ -11,10 +11,9 @@ import msgspec
 import pytest
 
 from consilium.client.custody import routing
-from consilium.client.operations.charts import access as reading
+from consilium.client.operations.charts import access as reading, erasure
 from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.consent import consent as consenting
-from consilium.client.operations.records import erasure
 from consilium.client.rpc.results import Released
 from consilium.client.session import Session
 from consilium.consensus.freshness import sign_newest

@@ -5,8 +5,9 @@ from unittest import mock
 
 import pytest
 
+from consilium.client.operations.charts import erasure
 from consilium.client.operations.consent import consent, representation
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day

@@ -36,9 +36,10 @@ from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.applications.claims.workflows.unattended import UnattendedPayer
 from consilium.client import Wallet, new_id, private_data
+from consilium.client.operations.charts import erasure
 from consilium.client.operations.consent import death
 from consilium.client.operations.network import documents
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.records import records
 from consilium.formats import dates
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network

@@ -21,7 +21,7 @@ from consilium.applications.devices.tests.file_import_fixtures import BERLIN, DE
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, home, reading
 from consilium.applications.devices.workflows import hub
 from consilium.applications.devices.workflows.listener import Tally, ingest_lines
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import erasure
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.commands import MemoryNode

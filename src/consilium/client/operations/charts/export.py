@@ -37,8 +37,8 @@ from consilium.client.operations.charts import (
     patient_data,
 )
 from consilium.client.operations.charts.export_verification import statuses_of
+from consilium.client.operations.charts.parts import parts_of
 from consilium.client.operations.network.history import ConsentLine, consents_of, in_parts, records_of
-from consilium.client.operations.records.parts import parts_of
 from consilium.client.operations.records.records import class_map_from, general_compartment
 from consilium.client.rpc.disclosure_log import DataItem, json_value
 from consilium.client.session import Session

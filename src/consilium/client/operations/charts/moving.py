@@ -24,9 +24,9 @@ from consilium.client.content_ids import content_ids_in
 from consilium.client.crypto import records as sealing
 from consilium.client.crypto.envelope import Context, HeaderFields, verify_anchor
 from consilium.client.linking.accounts import as_patient
-from consilium.client.operations.charts import access as reading
+from consilium.client.operations.charts import access as reading, erasure as erasing
 from consilium.client.operations.charts.access import Opened
-from consilium.client.operations.records import erasure as erasing, records as recording, writing
+from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.readers import ReadBy as ReadBy, readers_of
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient

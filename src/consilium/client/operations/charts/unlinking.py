@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.linking.accounts import as_patient, halves_of
 from consilium.client.linking.document import LinkedAccount
-from consilium.client.operations.charts import charts, moving
+from consilium.client.operations.charts import charts, erasure as erasing, moving
 from consilium.client.operations.consent import linked_denials
 from consilium.client.operations.network.history import (
     AccessLine,
@@ -22,7 +22,6 @@ from consilium.client.operations.network.history import (
     in_parts,
     records_of,
 )
-from consilium.client.operations.records import erasure as erasing
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet

@@ -8,8 +8,8 @@ from functools import partial
 from random import Random
 from typing import Final, Self
 
-from consilium.client.operations.charts import charts
-from consilium.client.operations.records import epochs, erasure
+from consilium.client.operations.charts import charts, erasure
+from consilium.client.operations.records import epochs
 from consilium.contracts.records.records import RECORDS
 from consilium.runtime.retry import Retry
 from consilium.storage.schema import ENVELOPE

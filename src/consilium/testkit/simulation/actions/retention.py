@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final, Self
 
-from consilium.client.operations.records import erasure
+from consilium.client.operations.charts import erasure
 from consilium.testkit.simulation.actions import erasures, operations
 from consilium.testkit.simulation.actions.people import DAY_MS, hospitals
 from consilium.testkit.simulation.declarations import Action, pick

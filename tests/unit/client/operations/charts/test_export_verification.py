@@ -19,10 +19,10 @@ from consilium.client.crypto import stream
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.documents import bag, export_format as layout
 from consilium.client.documents.package_files import ANY_RATIO_BYTES_MAX, Folder
-from consilium.client.operations.charts import export
+from consilium.client.operations.charts import erasure, export
 from consilium.client.operations.charts.export_verification import is_export, verify
 from consilium.client.operations.consent import consent, preferences, representation
-from consilium.client.operations.records import corrections, erasure, records, writing
+from consilium.client.operations.records import corrections, records, writing
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from consilium.client.documents import share_link
-from consilium.client.operations.charts import guests
+from consilium.client.operations.charts import erasure, guests
 from consilium.client.operations.consent import consent, representation
 from consilium.client.operations.network.history import accesses_of, consents_of
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.records import records
 from consilium.client.rpc.private_data_calls import TRIES_MAX
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV

@@ -10,12 +10,12 @@ import pytest
 
 from consilium.client.linking import document
 from consilium.client.linking.document import Link
-from consilium.client.operations.charts import access, charts, linking, moving, unlinking
+from consilium.client.operations.charts import access, charts, erasure, linking, moving, unlinking
 from consilium.client.operations.charts.linking import Held
 from consilium.client.operations.consent import consent, linked_denials, representation, treatment
 from consilium.client.operations.identity import keys, managed
 from consilium.client.operations.network import history
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc.values import Hex16
 from consilium.client.session import Session

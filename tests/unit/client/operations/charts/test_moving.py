@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Sequence
 
 import pytest
 
-from consilium.client.operations.charts import access, moving
+from consilium.client.operations.charts import access, erasure, moving
 from consilium.client.operations.charts.moving import Moved
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from consilium.client.operations.charts import access, charts, moving
+from consilium.client.operations.charts import access, charts, erasure, moving
 from consilium.client.operations.consent import consent, emergency
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import corrections, erasure, records
+from consilium.client.operations.records import corrections, records
 from consilium.client.operations.records.corrections import newest_of
 from consilium.client.operations.records.records import Payload
 from consilium.contracts.kernel.classes import HIV

@@ -1,6 +1,6 @@
 """A holder that has left the network attests an erasure by hand."""
 
-from consilium.client.operations.records import erasure as erasing
+from consilium.client.operations.charts import erasure as erasing
 from consilium.testkit.memory.network import code_of, empty_network
 
 

@@ -1,6 +1,7 @@
 """Records that arrive after a patient has erased a category."""
 
-from consilium.client.operations.records import erasure, records
+from consilium.client.operations.charts import erasure
+from consilium.client.operations.records import records
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.records.records import RECORDS
 from consilium.testkit.memory.network import HEADER, network, note

@@ -8,15 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.client.operations.charts import access, charts
+from consilium.client.operations.charts import access, charts, erasure as erasing
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records import (
-    epochs,
-    erasure as erasing,
-    erasure_certificate as certificates,
-    records,
-)
+from consilium.client.operations.records import epochs, erasure_certificate as certificates, records
 from consilium.client.operations.records.erasure_certificate import (
     MAGIC,
     Recipient,

@@ -12,11 +12,11 @@ import pytest
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context
 from consilium.client.crypto.records import open_with_key
-from consilium.client.operations.charts import own_records
+from consilium.client.operations.charts import erasure, own_records
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.operations.consent import consent
 from consilium.client.operations.identity import identity, managed
-from consilium.client.operations.records import erasure, records as recording
+from consilium.client.operations.records import records as recording
 from consilium.client.rpc.local_access_log import LocalAccessRequest, look_digest
 from consilium.client.rpc.readings import concerns_one_record
 from consilium.client.session import Session

@@ -12,6 +12,7 @@ import msgspec
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import chain_from, counterpart
+from consilium.client.operations.charts.parts import parts_of
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.erasure_certificate import (
@@ -22,7 +23,6 @@ from consilium.client.operations.records.erasure_certificate import (
     encode_certificate,
     recipients_of,
 )
-from consilium.client.operations.records.parts import parts_of
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
 from consilium.contracts.custody import erasure_restoration, guardian_erasure
