@@ -29,7 +29,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic import studies
 from scripts.tooling.benchmark.files import peak_resident_mib
 from scripts.tooling.benchmark.report import option_values
-from tests.cluster.application_gateway import Caller, gateway_of
+from tests.cluster.application_gateway import LOCAL_POLL, Caller, gateway_of
 from tests.support.servers.orthanc import running_orthanc
 
 MIB: Final = 2**20
@@ -78,6 +78,10 @@ async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) ->
             location, figures["file_upload_s"] = await _upload(writer, "/fhir/Binary", pieces, headers)
             await _wait_until_idle(processes)
             path = location[location.index("/fhir/") :].partition("/_history")[0]
+            await _authorization(reader)
+            await LOCAL_POLL.poll(
+                lambda: reader.request("HEAD", path), lambda reply: reply.status == HTTPStatus.OK
+            )
             figures["file_download_s"] = await _download_seconds(
                 reader, path, "application/octet-stream", arguments.mebibytes * MIB
             )
