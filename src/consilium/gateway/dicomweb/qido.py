@@ -71,7 +71,7 @@ async def search(studies: Studies, request: web.Request, requester: FhirRequeste
                 size_bytes += len(rows[-1])
     if remaining_count:
         query.warnings.append(f"There are {remaining_count} additional results that can be requested")
-    # Orthanc cannot read the empty response with status 204 that the standard prefers.
+    # The standard prefers status 204 for no matches, but a client that always parses JSON can read only this.
     response = web.Response(body=b"[%b]" % b",".join(rows), content_type=media_type, headers=PRIVATE)
     for warning in query.warnings:
         response.headers.add(hdrs.WARNING, f"299 {media.url_of(request)}: {warning}")
