@@ -6,6 +6,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -14,8 +15,11 @@ from consilium.appkit import filing
 from consilium.appkit.cli.naming import NameSource
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.stores import LazyStore, StoreLocation
+from consilium.client.content_ids import listing_id
+from consilium.client.custody.record_keys import RecordKey
+from consilium.client.documents.listings import listed_resource
 from consilium.client.linking.person import accounts_of, describe_unreached
-from consilium.client.operations.charts import charts, linking, own_records
+from consilium.client.operations.charts import charts, files, linking, own_records
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -188,26 +192,36 @@ async def _read_records(
     current_entries = newest_lines(
         record_entries, [record_entry for record_entry in visible_entries if not record_entry.is_placeholder]
     )
+    entries_by_id = {
+        listing_id(entry.record) if entry.has_listing else entry.record: entry for entry in current_entries
+    }
     own_record_ids = [
-        record_entry.record
-        for record_entry in current_entries
+        record_id
+        for record_id, record_entry in entries_by_id.items()
         if record_entry.author == institution and not scope.denies(record_entry)
     ]
     other_record_ids = [
-        record_entry.record
-        for record_entry in current_entries
+        record_id
+        for record_id, record_entry in entries_by_id.items()
         if record_entry.author != institution and scope.permits(record_entry)
     ]
     try:
-        own_read = await own_records.read_own(session, PURPOSE, patient, own_record_ids, partial=True)
-        opened_records, is_complete = list(own_read.opened), not own_read.withheld
+        large_keys: list[RecordKey] = []
+        read_own = partial(own_records.read_own, session, PURPOSE, patient, partial=True)
+        own_reads = [await read_own(own_record_ids, large_keys=large_keys)]
+        if needed_ids := [
+            key.context.record for key in large_keys if key.header.fields.resource_type in RESOURCE_TYPES
+        ]:
+            own_reads.append(await read_own(needed_ids))
+        opened_records = [record for own_read in own_reads for record in own_read.opened]
+        is_complete = not any(own_read.withheld for own_read in own_reads)
     except Refused:  # The other institutions' records are still worth checking.
         opened_records, is_complete = [], False
     requester = charts.Asker(automated=True)
     try:
         async for part in charts.read_records(
             session,
-            session.rpc,
+            (),  # This institution need not be a custodian.
             PURPOSE,
             other_record_ids,
             requester,
@@ -215,10 +229,17 @@ async def _read_records(
             with_files=True,
         ):
             opened_records += part.opened
-            is_complete &= not part.files
+            for record_id in part.files:
+                released = await files.release(session, part.asked, (), record_id)
+                is_complete &= released.key.header.fields.resource_type not in RESOURCE_TYPES
     except Refused:
         is_complete = False
-    return opened_records, is_complete
+    return [
+        replace(record, record=entry.record, payload=listed_resource(record.payload))
+        if (entry := entries_by_id[record.record]).has_listing
+        else record
+        for record in opened_records
+    ], is_complete
 
 
 def _records(
