@@ -241,7 +241,9 @@ class ContentReader:
                 raise Refused("gateway.denied")
         if is_foreign(patient):
             return OpenContents(requester, account, b"", entries, [session.rpc])
-        return OpenContents(requester, patient, self._institution, entries, self._custodians)
+        # A patient's app is no employee, so it asks the custodians even for this institution's records.
+        institution = b"" if requester.is_patient_app else self._institution
+        return OpenContents(requester, patient, institution, entries, self._custodians)
 
     @property
     def has_others(self) -> bool:
