@@ -243,7 +243,6 @@ async def test_a_raw_binary_follows_consent_and_erasure():
         assert await call(other, "GET", path) == video
         assert await hospitals.ward.decisions() == decision_count
         await other.get(f"Binary/{restricted['id']}", 404)
-        await call(own, "PATCH", f"Binary/{restricted['id']}", 400, {"meta": NORMAL})
 
         described = {**hospitals.document("Gait"), "content": [{"attachment": {"url": path}}]}
         await call(own, "POST", "DocumentReference", 201, described)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 import secrets
+from collections.abc import Mapping
 from typing import Final
 
 CONTENT_URN: Final = "urn:consilium:content:"
@@ -36,6 +37,12 @@ def content_ids_in(payload: bytes) -> list[bytes]:
     """Return the content records that a record names."""
     record_ids = (bytes.fromhex(hex_id.decode()) for hex_id in _NAMED_CONTENT.findall(payload))
     return [record_id for record_id in dict.fromkeys(record_ids) if is_content(record_id)]
+
+
+def with_copies(payload: bytes, copy_ids: Mapping[bytes, bytes]) -> bytes:
+    """Return a record that names the copies of its content records. `copy_ids` has each copy by its source."""
+    names = {source_id.hex().encode(): copy_id.hex().encode() for source_id, copy_id in copy_ids.items()}
+    return _NAMED_CONTENT.sub(lambda match: CONTENT_URN.encode() + names.get(match[1], match[1]), payload)
 
 
 def listing_id(record_id: bytes) -> bytes:

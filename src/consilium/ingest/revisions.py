@@ -150,6 +150,17 @@ class RevisionResolver:
                 del changes.corrected[fingerprint.record]
                 changes.rename(fingerprint.record, counterpart(predecessor.identifier))
 
+    async def as_update(
+        self, patient: bytes, payload: Payload, earlier_id: bytes, class_map: ClassMap | None
+    ) -> Payload:
+        """Return a FHIR update with the categories that `resolve` will let it inherit from an earlier version."""
+        if (predecessor := await self._predecessor(patient, earlier_id)) is None:
+            return payload
+        fingerprint = RecordFingerprint(
+            earlier_id, earlier_id, b"", b"", 0, b"", payload.header.resource_type
+        )
+        return await self._protected(payload, fingerprint, predecessor, class_map, keeps_content=False)
+
     async def place_decisions(self, patient: bytes, changes: DeduplicationResult) -> None:
         """Put each medication decision in the compartments of the record that it is about.
 

@@ -86,6 +86,7 @@ from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
+from consilium.gateway.writes.stored_files import StoredFiles
 from consilium.gateway.writes.uploads import UPLOADS, Uploads
 from consilium.ingest.classification.institution_table import network_table_of, table_of
 from consilium.ingest.intake_classifier import ImportClassifier
@@ -436,7 +437,8 @@ async def serve(
     upload_classifier = await asyncio.to_thread(
         lambda: ImportClassifier(session, journal, table_of(database.config))
     )
-    app[UPLOADS] = Uploads(app[CONTENT_STORE], stores.writer, upload_classifier)
+    stores.writer.stored_files = StoredFiles(session, contents, journal, upload_classifier)
+    app[UPLOADS] = Uploads(contents, stores.writer, stores.writer.stored_files)
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health.report, BacklogMetrics(database), *registries)

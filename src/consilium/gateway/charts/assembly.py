@@ -148,7 +148,8 @@ def assemble_chart(
             chart.entries.append(entry)
         else:
             chart.older.setdefault((entry.type, entry.id), []).append(entry)
-    chart.entries += list(file_documents(chart.entries))
+    older_versions = (version for versions in chart.older.values() for version in versions)
+    chart.entries += list(file_documents(chart.entries, older_versions))
     for versions in chart.older.values():
         versions.sort(key=lambda version: int(version.version), reverse=True)
     if ("Patient", patient.hex()) not in current_keys:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ DOCUMENT_PREFIX: Final = "file-"
 """A generated DocumentReference's id is this prefix and the id of its Binary."""
 UNSIGNED_INT_MAX: Final = 2**31 - 1
 _UNKNOWN_TYPE: Final = {"system": "http://terminology.hl7.org/CodeSystem/v3-NullFlavor", "code": "UNK"}
-_OWNER_TYPES: Final = ("Communication", "DiagnosticReport", "DocumentReference", "Media")
+OWNER_TYPES: Final = ("Communication", "DiagnosticReport", "DocumentReference", "Media")
 _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -42,15 +42,15 @@ def with_original(entry: Entry, original: bytes) -> Entry:
     )
 
 
-def file_documents(entries: Sequence[Entry]) -> Iterator[Entry]:
-    """Yield a DocumentReference for each named file to which no document refers."""
+def file_documents(entries: Sequence[Entry], older_versions: Iterable[Entry]) -> Iterator[Entry]:
+    """Yield a DocumentReference for each named file to which no document refers, or has ever referred."""
     binaries = {
         f"Binary/{entry.id}": (entry, title)
         for entry in entries
         if entry.type == "Binary" and (title := listings.facts_of(entry.resource).title)
     }
-    for owner in entries if binaries else ():
-        for element in listings.objects_in(owner.resource) if owner.type in _OWNER_TYPES else ():
+    for owner in (*entries, *older_versions) if binaries else ():
+        for element in listings.objects_in(owner.resource) if owner.type in OWNER_TYPES else ():
             binaries.pop("/".join(str(element.get("url")).partition("/_history")[0].split("/")[-2:]), None)
     for url, (binary, title) in binaries.items():
         size = listings.facts_of(binary.resource).size

@@ -6,26 +6,20 @@ The ingestion queue never holds the content, so a large upload does not delay ot
 from __future__ import annotations
 
 import asyncio
-import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from consilium.client.content_ids import new_content_id
-from consilium.client.crypto.envelope import Context, HeaderFields, Seals
-from consilium.client.crypto.record_streams import seal_pieces
 from consilium.client.custody.encrypted_files import READ_BYTES, envelope_bytes
 from consilium.client.documents import part2_notice
+from consilium.client.operations.records.contents import Content as Content, store_contents
 from consilium.client.operations.records.records import (
-    UNSORTED_PER_TRANSACTION,
-    Author,
     Place,
-    author_of,
     place_for,
 )
-from consilium.client.rpc.streaming import put_envelope, vault_room
-from consilium.client.session import Session, new_id
+from consilium.client.rpc.streaming import vault_room
+from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records
 from consilium.gateway.files.spool import Spool, require_room, require_size
@@ -38,16 +32,6 @@ UPLOADS_AT_ONCE: Final = 3
 """The number of records that are encrypted and sent at once. The other threads and vault slots stay free."""
 
 
-@dataclass(frozen=True, slots=True)
-class Content:
-    """The `size` bytes of one new content record. `pieces` is read once, in a thread, like `Spool.read`."""
-
-    pieces: Iterable[bytes]
-    size: int
-    header: HeaderFields
-    record_id: bytes = field(default_factory=new_content_id)
-
-
 class ContentStore:
     """Stores content as the institution. `class_map_of` returns a patient's category map, if the gateway has it."""
 
@@ -56,7 +40,7 @@ class ContentStore:
     ) -> None:
         self._session = session
         self._folder = folder
-        self._class_map_of = class_map_of
+        self.class_map_of: Final = class_map_of
         self._slots = asyncio.Semaphore(UPLOADS_AT_ONCE)
 
     def spool(self) -> Spool:
@@ -88,46 +72,19 @@ class ContentStore:
                 "records.bundle_too_large", f"a bundle has 1 to {records.BUNDLE_RECORDS_MAX} records"
             )
         await self.require_room(sum(content.size for content in contents))
-        session, bundle_id = self._session, new_id()
-        await ENROLMENT_WAIT.poll(
-            lambda: session.state(records.PATIENTS, patient), lambda state: state is not None
+        largest_bytes = envelope_bytes(max(content.size for content in contents))
+        await asyncio.to_thread(require_room, self._folder, largest_bytes)
+        contents = [
+            replace(content, header=part2_notice.labelled(content.header, classes)) for content in contents
+        ]
+        await store_contents(
+            self._session, await self.place(patient, classes), contents, self._folder, self._slots
         )
-        author = await author_of(session)
-        place = await place_for(session, patient, classes, await self._class_map_of(patient))
-        seals_by_record = {}
-        for content in contents:
-            header = part2_notice.labelled(content.header, classes)
-            async with self._slots:
-                seals_by_record[content.record_id] = await self._upload(content, header, author, place)
-        operations = place.anchors(bundle_id, seals_by_record)
-        for start in range(0, len(operations), UNSORTED_PER_TRANSACTION):
-            end = start + UNSORTED_PER_TRANSACTION
-            await session.submit(operations[start:end], certified=end >= len(operations))
         return [content.record_id for content in contents]
 
-    async def _upload(self, content: Content, header: HeaderFields, author: Author, place: Place) -> Seals:
-        rpc = self._session.rpc
-        context = Context(
-            self._session.chain_id, content.record_id, place.compartment, place.epoch, author.institution
+    async def place(self, patient: bytes, classes: tuple[int, ...]) -> Place:
+        """Return where a patient's content of these categories belongs. Raises Refused `records.*`."""
+        await ENROLMENT_WAIT.poll(
+            lambda: self._session.state(records.PATIENTS, patient), lambda state: state is not None
         )
-        pieces, seals = seal_pieces(
-            content.pieces, content.size, context, place.point, author.keys, place.custodians, header
-        )
-        if content.size <= READ_BYTES:
-            await rpc.put_envelopes([await asyncio.to_thread(b"".join, pieces)])
-            return seals()
-        await asyncio.to_thread(require_room, self._folder, envelope_bytes(content.size))
-        # The vault needs the envelope's digest before its content.
-        envelope_file = await asyncio.to_thread(lambda: tempfile.TemporaryFile(dir=self._folder))  # noqa: SIM115
-
-        async def envelope_pieces() -> AsyncIterator[bytes]:
-            await asyncio.to_thread(envelope_file.seek, 0)
-            while piece := await asyncio.to_thread(envelope_file.read, READ_BYTES):
-                yield piece
-
-        try:
-            await asyncio.to_thread(envelope_file.writelines, pieces)
-            await put_envelope(rpc.urls[0], seals().digest, rpc.token, envelope_pieces(), rpc.tls)
-        finally:
-            await asyncio.to_thread(envelope_file.close)
-        return seals()
+        return await place_for(self._session, patient, classes, await self.class_map_of(patient))

@@ -19,6 +19,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from aiohttp import web
 
+from consilium.client.documents.listings import facts_of
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
@@ -174,7 +175,9 @@ class RecordMoves:
                 "gateway.stale", "the record is still being saved; try again in a moment", CONFLICT
             )
         if record.compartment == (await general_compartment(self._institution, entry.patient))[0]:
-            return []
+            # A file from `records send` has no label, without which the classifier would restrict it.
+            is_unlabelled_file = facts_of(entry.resource).title and not entry.resource["meta"].get("security")
+            return [{"system": self._table.confidentiality_system, "code": "N"}] if is_unlabelled_file else []
         name = f"{entry.type}/{entry.record.hex()}"
         noted = await self._database.query(self._earlier_classes.by_reference, entry.patient, [name])
         return [

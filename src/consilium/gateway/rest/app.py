@@ -147,7 +147,7 @@ async def _handle_and_write(request: web.Request, handler: _Handler) -> web.Stre
     timeout_s = options_of(request).timeout_s or HANDLER_TIMEOUT_S
     try:
         async with asyncio.timeout(timeout_s) as deadline:
-            request[DEADLINE] = deadline
+            DEADLINE.set(deadline)
             response = await handler(request)
     except TimeoutError:
         response = _json_response(

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
+from contextvars import ContextVar
 from typing import Final, Self
 
 from aiohttp import hdrs, web
@@ -25,20 +26,25 @@ IDLE_S: Final = 60.0
 """How long a client may pause while it sends or receives a stream."""
 STREAM_S_MAX: Final = 3 * 24 * 3600.0
 """The time limit of one stream. It suffices for 60 GiB at the minimum rate."""
-DEADLINE: Final = web.RequestKey("deadline", asyncio.Timeout)
-"""The request key that holds the handler's timeout."""
+DEADLINE: Final[ContextVar[asyncio.Timeout | None]] = ContextVar("deadline", default=None)
+"""The timeout of the handler that is running."""
+
+
+def allow_transfer(size_bytes: int) -> None:
+    """Extend the running handler's timeout by the time that a transfer takes at the minimum rate."""
+    deadline = DEADLINE.get()
+    if deadline is not None and (end_s := deadline.when()) is not None and not deadline.expired():
+        deadline.reschedule(end_s + size_bytes / SLOWEST_BYTES_S)
 
 
 async def body_pieces(request: web.Request) -> AsyncIterator[bytes]:
     """Yield an authorised upload of any size. The handler's timeout grows with the bytes that arrive."""
-    deadline = request.get(DEADLINE)
     while True:
         async with asyncio.timeout(IDLE_S):
             piece = await request.content.readany()
         if not piece:
             return
-        if deadline is not None and (end_s := deadline.when()) is not None and not deadline.expired():
-            deadline.reschedule(end_s + len(piece) / SLOWEST_BYTES_S)
+        allow_transfer(len(piece))
         yield piece
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, Final
 
-from consilium.client.content_ids import content_ids_in
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.file_entries import is_plain_file
@@ -34,11 +33,11 @@ def releasable_documents(
     restricted_entries = [
         entry for entry in chart if entry.author == institution and entry.record in sensitive_ids
     ]
-    # A new label cannot change the categories of a file that is stored outside its resource.
+    # A file from `records send` is no resource, so it cannot get a label.
     stored_urls = [
         f"Binary/{entry.id}".encode()
         for entry in restricted_entries
-        if entry.type == "Binary" and (is_plain_file(entry) or content_ids_in(entry.body))
+        if entry.type == "Binary" and is_plain_file(entry)
     ]
 
     def is_candidate(entry: Entry) -> bool:

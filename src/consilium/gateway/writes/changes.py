@@ -31,9 +31,9 @@ from consilium.gateway.writes.requests import WriteRequest, WriteResult
 from consilium.gateway.writes.resolution import served_form
 from consilium.gateway.writes.role_checks import (
     require_categories,
-    require_content_in_place,
     require_no_decision,
-    require_no_stored_study,
+    require_own_content,
+    require_same_images,
 )
 from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
 from consilium.gateway.writes.steps import Step, located_at, size_of
@@ -46,6 +46,7 @@ from consilium.gateway.writes.store import (
     NamedResource,
     WriteEffects,
 )
+from consilium.gateway.writes.stored_files import StoredFiles, name_copies, stored_ids
 from consilium.gateway.writes.targets import TargetFinder
 from consilium.gateway.writes.validation import require_valid, require_well_formed
 from consilium.ingest.classification.institution_table import network_table_of
@@ -81,6 +82,7 @@ class ResourceWriter:
         self._finder = finder
         self._table = network_table_of(self._pending_writes.store.database.config)
         self._is_shared = is_shared
+        self.stored_files: StoredFiles | None = None
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
     async def write(
@@ -98,7 +100,14 @@ class ResourceWriter:
                 self._sender_ids, self._finder, requester, requests, digest, base
             ).plan()
 
-        steps = await plan()
+        steps, result_count = await plan(), len(requests)
+        if (stored_files := self.stored_files) is not None:
+            if patches := await stored_files.label_changes(self._finder, requester, steps, base):
+                requests, validations = [*requests, *patches], [*validations, *[None] * len(patches)]
+                steps = await plan()
+            if any(map(stored_ids, steps)):  # A copy can take minutes, so it holds no lock.
+                await self._require_allowed(requester, steps)
+                requests = [await stored_files.with_copies(step, steps) for step in steps]
         if all(
             write_request.method == "POST"
             and write_request.condition is None
@@ -112,7 +121,7 @@ class ResourceWriter:
             async with self._lock_patients(locked_patients):
                 steps = await plan()
                 if _patients(steps) <= locked_patients:
-                    return await self._commit(requester, steps, validations)
+                    return (await self._commit(requester, steps, validations))[:result_count]
         raise HttpError("gateway.stale", "other requests keep changing the same resources", CONFLICT)
 
     async def rehearse(self, requester: FhirRequester, request: WriteRequest, base: str) -> Step:
@@ -128,8 +137,8 @@ class ResourceWriter:
 
     async def _require_allowed(self, requester: FhirRequester, steps: Sequence[Step]) -> None:
         require_no_decision(steps)
-        require_no_stored_study(steps)
-        require_content_in_place(steps)
+        require_same_images(steps)
+        require_own_content(steps)
         if isinstance(requester.scopes, RoleScopes):
             await asyncio.to_thread(require_categories, requester.access, steps, self._table)
 
@@ -150,6 +159,10 @@ class ResourceWriter:
         self, requester: FhirRequester, steps: Sequence[Step], validations: Sequence[ValidatedResource | None]
     ) -> list[WriteResult]:
         await self._require_allowed(requester, steps)
+        for step in filter(stored_ids, steps):
+            if not step.request.record:
+                raise HttpError("gateway.stale", "another request has changed the stored file", CONFLICT)
+            await asyncio.to_thread(name_copies, step)
         has_subject = any(planned_step.record and not planned_step.is_shared for planned_step in steps)
         changes = [
             (step, change)

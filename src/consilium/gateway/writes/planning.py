@@ -212,7 +212,7 @@ class WritePlanner:
             await self._plan_create(step)
         elif step.same_as is None and (step.before is None or request.method != "POST"):
             is_skipped = await self._skip_if_misfiled(step, _keys_of_arrival(step))
-            step.record = b"" if is_skipped else await self._id_of_change(step)
+            step.record = b"" if is_skipped else request.record or await self._id_of_change(step)
 
     async def _skip_if_misfiled(self, step: Step, keys: Sequence[str]) -> bool:
         """Drop a write that would return a resource to the chart from which staff have moved it, and say so.

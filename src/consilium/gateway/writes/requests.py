@@ -36,6 +36,8 @@ class WriteRequest:
         returns_resource: Whether the response may need the resource. If not, the result may have only its version.
         right_patient: The account to which staff move the misfiled resource, or None for any other write.
         has_new_content: Whether the gateway itself stores the content records that the resource names.
+        record: The id of the version to record, if copies of its content have been made for that id.
+        copies: The ids of those copies, by the id of their source.
     """
 
     method: str
@@ -54,6 +56,8 @@ class WriteRequest:
     returns_resource: bool = True
     right_patient: bytes | None = None
     has_new_content: bool = False
+    record: bytes = b""
+    copies: Mapping[bytes, bytes] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,34 +56,30 @@ def require_no_decision(steps: Sequence[Step]) -> None:
             )
 
 
-def require_content_in_place(steps: Sequence[Step]) -> None:
-    """Raise Refused `gateway.bad_request` if a write would give a resource other readers than its content records."""
+def require_own_content(steps: Sequence[Step]) -> None:
+    """Raise Refused `gateway.bad_request` if a resource names content that its previous version does not name.
+
+    Its readers could otherwise open another record's file, and its erasure would destroy that file.
+    """
     for step in steps:
-        if not step.record or step.request.has_new_content or not content_ids_in(step.raw):
-            continue
-        if step.before is None or step.before.entry.deleted:
-            is_in_place = step.kind != "Binary"
-        else:
-            is_in_place = not step.moves and _protection(step.value) == _protection(
-                step.before.entry.resource
-            )
-        if not is_in_place:
-            detail = f"{step.kind}: stored content keeps its patient and its labels; upload it again to change them"
-            raise Refused("gateway.bad_request", detail)
+        if step.record and not step.request.has_new_content and (content_ids := content_ids_in(step.raw)):
+            previous = step.before.entry if step.before and not step.before.entry.deleted else None
+            if previous is None or not set(content_ids) <= set(content_ids_in(previous.original)):
+                detail = (
+                    f"{step.kind}: it names content that is not its own; read it again, or upload the file"
+                )
+                raise Refused("gateway.bad_request", detail)
 
 
-def _protection(resource: Mapping[str, Any]) -> tuple[object, ...]:
-    return resource.get("meta", {}).get("security"), resource.get("securityContext"), resource.get("_data")
-
-
-def require_no_stored_study(steps: Sequence[Step]) -> None:
-    """Raise Refused `policy.denied` if a write changes or moves a study, whose images would not follow it."""
+def require_same_images(steps: Sequence[Step]) -> None:
+    """Raise Refused `policy.denied` if a write changes which images a stored study has."""
     for step in steps:
         previous = step.before.entry if step.record and step.before else None
-        if previous is not None and previous.type == "ImagingStudy" and batches_of(previous.resource):
+        batches = batches_of(previous.resource) if previous and previous.type == "ImagingStudy" else ()
+        if batches and batches != batches_of(step.value):
             raise Refused(
                 "policy.denied",
-                "a study with images cannot be changed or moved: delete it, and send the corrected images again",
+                "an update must keep the extensions that name a study's images; to remove images, delete the study",
             )
 
 

@@ -20,7 +20,6 @@ from aiohttp import hdrs, web
 from consilium.client.content_ids import CONTENT_URN, new_content_id
 from consilium.client.crypto.envelope import MEDIA_TYPE_CHARS_MAX
 from consilium.client.documents.listings import FileFacts
-from consilium.client.operations.records.records import Payload
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.files.spool import require_size
 from consilium.gateway.files.storing import Content, ContentStore
@@ -30,10 +29,8 @@ from consilium.gateway.rest.responses import JSON_TYPES, XML_TYPES, encode
 from consilium.gateway.writes.changes import ResourceWriter
 from consilium.gateway.writes.requests import WriteRequest, WriteResult
 from consilium.gateway.writes.steps import Step
+from consilium.gateway.writes.stored_files import StoredFiles
 from consilium.ingest.classification.table import network_table
-from consilium.ingest.intake_classifier import ImportClassifier
-from consilium.ingest.queue.patients import document, minimal_patient
-from consilium.ingest.validation.bundle import Entry
 from consilium.ledger.errors import Refused
 
 INLINE_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -54,10 +51,10 @@ def is_raw_upload(request: web.Request) -> bool:
 class Uploads:
     """Writes raw Binaries."""
 
-    def __init__(self, store: ContentStore, writer: ResourceWriter, classifier: ImportClassifier) -> None:
+    def __init__(self, store: ContentStore, writer: ResourceWriter, files: StoredFiles) -> None:
         self._store = store
         self._writer = writer
-        self._classifier = classifier
+        self._files = files
 
     async def write(
         self, request: web.Request, requester: FhirRequester, target: WriteRequest
@@ -87,7 +84,7 @@ class Uploads:
                     requester, write_request, base
                 )  # Much time may have passed.
                 if step.record:
-                    payload = await self._classified(patient, step)
+                    payload = await self._files.classified(patient, step, [step])
                     header = msgspec.structs.replace(
                         payload.header, media_type=request.content_type[:MEDIA_TYPE_CHARS_MAX]
                     )
@@ -105,13 +102,12 @@ class Uploads:
             raise Refused(
                 "gateway.bad_request", f"{SECURITY_CONTEXT} must name a known patient, as in Patient/123"
             )
+        if any(target.patient != step.patient for target in step.targets.values()):
+            raise Refused(
+                "gateway.bad_request",
+                "this Binary is in another patient's chart; upload the file under a new id",
+            )
         return step.patient, step
-
-    async def _classified(self, patient: bytes, step: Step) -> Payload:
-        """Return the header and the categories that the Binary will get, which its content must share."""
-        entry = Entry(0, step.address, step.kind, step.own_id or step.id, (0, len(step.raw)), step.raw)
-        bundle = document(minimal_patient(patient).person, [entry]).bundle
-        return (await self._classifier.prepare(bundle, patient, "")).payloads[0]
 
 
 UPLOADS: Final = web.AppKey("uploads", Uploads)

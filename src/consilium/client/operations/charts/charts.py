@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from consilium.client.content_ids import is_listing
+from consilium.client.content_ids import content_ids_in, is_content, is_listing
 from consilium.client.documents import listings
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import (
@@ -403,19 +404,27 @@ async def _read_account(
     record_ids = [
         line.record for line in current_lines if compartments is None or line.compartment in compartments
     ]
-    if record_ids:
-        slice_stream = read_records(
+    content_ids = set(filter(is_content, record_ids))
+    if record_ids := [record_id for record_id in record_ids if record_id not in content_ids]:
+        read = functools.partial(
+            read_records,
             session,
             custodian,
             purpose,
-            record_ids,
-            asker,
+            asker=asker,
             patience_s=patience_s,
             decisions=decisions,
             with_files=with_files,
         )
-        async for slice_ in slice_stream:
+        # Content is current only while a current record names it.
+        named_ids: set[bytes] = set()
+        async for slice_ in read(record_ids):
+            for record in slice_.opened if content_ids else ():
+                named_ids.update(content_ids.intersection(content_ids_in(record.payload)))
             yield slice_
+        if named_ids:
+            async for slice_ in read(sorted(named_ids)):
+                yield slice_
         return
     patient_entry = await session.state(records.PATIENTS, patient)
     if patient_entry is None:

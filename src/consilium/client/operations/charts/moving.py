@@ -14,19 +14,22 @@ which one is current.
 from __future__ import annotations
 
 import json
+import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any, Final
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.content_ids import content_ids_in
+from consilium.client.content_ids import content_ids_in, with_copies
 from consilium.client.crypto import records as sealing
 from consilium.client.crypto.envelope import Context, HeaderFields, verify_anchor
+from consilium.client.documents import part2_notice
 from consilium.client.linking.accounts import as_patient
-from consilium.client.operations.charts import access as reading, erasure as erasing
+from consilium.client.operations.charts import access as reading, erasure as erasing, files
 from consilium.client.operations.charts.access import Opened
-from consilium.client.operations.records import records as recording, writing
+from consilium.client.operations.records import contents, records as recording, writing
 from consilium.client.operations.records.readers import ReadBy as ReadBy, readers_of
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
@@ -160,18 +163,26 @@ async def move(
             raise Refused("records.same_place", record.hex())
         await _require_no_hold(session, original)
         decrypted_record = await _open(session, original, wallet, custodians)
-        if content_ids_in(decrypted_record.payload):
-            raise Refused(
-                "cli.bad_value", f"record {record.hex()} has stored content; erase it and upload it again"
-            )
         now_ms = await session.tip_ms()
         original_reference = (
             (RECORD_SYSTEM, record)
             if target_patient == original.patient
             else (MARK_SYSTEM, _signature_hash(decrypted_record))
         )
+        target_wallet = (
+            to if isinstance(to, Wallet) else wallet if target_patient == original.patient else None
+        )
+        if target_wallet is not None:  # a confirmed record stays confirmed after the move
+            await writing.invite(as_patient(session, target_wallet), session.identity)
+        payload, copy_ids = decrypted_record.payload, {}
+        header = part2_notice.labelled(decrypted_record.header.fields, codes)
+        for content_id in content_ids_in(payload):
+            copy = await _content_copy(session, original, content_id, header, wallet, custodians)
+            place = await recording.place_for(session, target_patient, codes, target_class_map)
+            await contents.store_contents(session, place, [copy], Path(tempfile.gettempdir()))
+            copy_ids[content_id] = copy.record_id
         payloads = [
-            Payload(decrypted_record.payload, decrypted_record.header.fields, codes, new_id),
+            Payload(with_copies(payload, copy_ids), decrypted_record.header.fields, codes, new_id),
             Payload(
                 _provenance_note(new_id, original, original_reference, session.identity, now_ms),
                 _NOTE_HEADER,
@@ -179,11 +190,6 @@ async def move(
                 note_id,
             ),
         ]
-        target_wallet = (
-            to if isinstance(to, Wallet) else wallet if target_patient == original.patient else None
-        )
-        if target_wallet is not None:  # a confirmed record stays confirmed after the move
-            await writing.invite(as_patient(session, target_wallet), session.identity)
         try:
             await recording.import_records(
                 session, target_patient, payloads, class_map=target_class_map, vaults=vaults
@@ -337,6 +343,25 @@ async def _open(
     if not access_request.allowed:
         raise Refused("access.not_allowed", access_request.decision.verdicts[0].basis)
     return (await reading.fetch(patient_session, access_request, *custodians))[0]
+
+
+async def _content_copy(
+    session: Session,
+    owner: _Original,
+    content_id: bytes,
+    header: HeaderFields,
+    wallet: Wallet | None,
+    custodians: Sequence[RpcClient],
+) -> contents.Content:
+    content = await _load_original(session, content_id)
+    if (content.patient, content.record.author) != (owner.patient, owner.record.author):
+        raise Refused("erasure.not_yours", f"record {owner.identifier.hex()} names another record's content")
+    if wallet is None or content.record.author == session.identity:
+        return contents.copy_of(*await contents.own_key(session, content_id, content.record), header)
+    patient_session = as_patient(session, wallet)
+    asked = await reading.request(patient_session, "PATRQT", record_ids=[content_id])
+    released = await files.release(patient_session, asked, custodians, content_id)
+    return contents.copy_of(released.key, released.sources(asked), header)
 
 
 async def open_own(session: Session, identifier: bytes, record: records.Record) -> Opened:
