@@ -29,7 +29,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic import studies
 from scripts.tooling.benchmark.files import peak_resident_mib
 from scripts.tooling.benchmark.report import option_values
-from tests.cluster.application_gateway import LOCAL_POLL, Caller, gateway_of
+from tests.cluster.application_gateway import Caller, gateway_of
 from tests.support.servers.orthanc import running_orthanc
 
 MIB: Final = 2**20
@@ -37,7 +37,7 @@ IMAGE_ROWS: Final = 512
 ORTHANC_BATCH_IMAGES: Final = 100
 TIMEOUT: Final = aiohttp.ClientTimeout(total=1_800)
 IDLE_SAMPLE_S: Final = 3
-IDLE_CORES_MAX: Final = 0.25
+IDLE_CORES_MAX: Final = 0.5
 IDLE_WAIT_S: Final = 600
 AS_STORED: Final = 'multipart/related; type="application/dicom"; transfer-syntax=*'
 
@@ -79,9 +79,7 @@ async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) ->
             await _wait_until_idle(processes)
             path = location[location.index("/fhir/") :].partition("/_history")[0]
             await _authorization(reader)
-            await LOCAL_POLL.poll(
-                lambda: reader.request("HEAD", path), lambda reply: reply.status == HTTPStatus.OK
-            )
+            await reader.get(f"/fhir/DocumentReference?patient={patient['id']}")  # This opens the chart.
             figures["file_download_s"] = await _download_seconds(
                 reader, path, "application/octet-stream", arguments.mebibytes * MIB
             )
