@@ -13,7 +13,8 @@ from playwright.async_api import expect
 from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.roles import imaging
 from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
-from consilium.testkit.synthetic.studies import study_uid
+from consilium.formats import dates
+from consilium.testkit.synthetic.studies import STOW_TYPE, stow_body, study_uid
 from tests.portal.demo import demo_of, few_people
 
 pytestmark = [
@@ -24,6 +25,11 @@ pytestmark = [
 ]
 
 SAMPLES = Path(pydicom.__file__).parent / "data" / "test_files"
+LOSSLESS_SAMPLES = {
+    "Knee in JPEG-LS": ("MR_small_jpeg_ls_lossless.dcm", "MR_small.dcm"),
+    "Hand in JPEG Lossless": ("SC_rgb_jpeg_gdcm.dcm", "SC_rgb_rle.dcm"),
+}
+"""The files that the gateway cannot decode, each with the same image in another encoding."""
 PIXELS = """(canvas) => [...canvas.getContext("2d")
     .getImageData(0, 0, canvas.width, canvas.height).data.filter((_, at) => at % 4 === 0)]"""
 DECODE = """(content) => new Promise((resolve) => {
@@ -35,7 +41,7 @@ DECODE = """(content) => new Promise((resolve) => {
 
 
 def likeness(pixels, dataset):
-    return np.corrcoef(pixels, dataset.pixel_array.ravel())[0, 1]
+    return np.corrcoef(pixels, np.atleast_3d(dataset.pixel_array)[..., 0].ravel())[0, 1]
 
 
 def set_viewer(folder):
@@ -45,6 +51,18 @@ def set_viewer(folder):
     path.write_text(
         text.replace("\n[gateway]\n", f"\n{setting}") if "\n[gateway]\n" in text else f"{text}\n{setting}"
     )
+
+
+async def store_lossless_images(network, patient):
+    for title, (name, _) in LOSSLESS_SAMPLES.items():
+        dataset, file = pydicom.dcmread(SAMPLES / name), io.BytesIO()
+        dataset.PatientID, dataset.PatientName = patient.account.hex(), f"{patient.family}^{patient.given}"
+        dataset.update({"PatientSex": "", "Modality": "MR", "StudyDescription": title})
+        dataset.StudyDate = f"{dates.day_of(patient.session.clock_ms):%Y%m%d}"
+        dataset.save_as(file)
+        await network.request(
+            "doctor", "POST", "/dicomweb/studies", b"".join(stow_body([file.getvalue()])), STOW_TYPE
+        )
 
 
 async def view_and_download(visitor, picture):
@@ -83,10 +101,17 @@ async def test_a_doctor_and_the_patient_see_and_download_the_same_study(visitor,
         tmp_path, "imaging", nodes=[DemoSite.HOSPITAL], people=people, prepare=set_viewer
     ) as demo:
         page, patient = visitor.page, demo.network.patients[0]
+        await store_lossless_images(demo.network, patient)
         await demo.log_in(visitor, "doctor", f"chart/{patient.account.hex()}")
         doctors_files = await view_and_download(visitor, "study-doctor")
         link = page.get_by_role("link", name="Open in your institution's viewer")
         await expect(link).to_have_attribute("href", f"https://viewer.example/?study={study_uid()}")
+        for title, (_, reference_name) in LOSSLESS_SAMPLES.items():
+            entry = page.locator("cs-entry", has_text=title).first
+            await entry.locator("summary").first.click()
+            await entry.get_by_role("button", name="Show the images").click()
+            pixels = await entry.get_by_role("img", name="Image 1 of 1").evaluate(PIXELS)
+            assert likeness(pixels, pydicom.dcmread(SAMPLES / reference_name)) > 0.98, title
 
         await demo.log_in(visitor, "patient", "records")
         await page.locator("cs-entry summary", has_text=imaging.TITLE).first.wait_for()

@@ -2,6 +2,7 @@
 // everything that each chart provides. Each record is replaced by its source text.
 import { readFileSync } from "node:fs";
 import { buildChart, listedEntries, parseFhir, stringifyFhir } from "../../web/clinical/index.ts";
+import { reportsOf } from "../../web/clinical/imaging.ts";
 import { medicationChanges } from "../../web/clinical/medication-changes.ts";
 
 // The pages receive records from a worker, so the recorded digits must survive a structured clone.
@@ -15,6 +16,7 @@ const charts = structuredClone(parseFhir(readFileSync(0, "utf8"))).map(({ record
     found: queries.map((query) => ids(chart.search(query))),
     medicationRows: chart.medications.current.map((item) => listedEntries(item).length),
     changes: options.sinceMs && medicationChanges(chart, options.sinceMs, options).map(({ kind, after }) => [kind, after.title]),
+    studyReports: chart.entries.filter(({ type }) => type === "ImagingStudy").map((study) => ids(reportsOf(chart, study))),
     results: ids(chart.category("results")),
   };
 });

@@ -579,3 +579,17 @@ def test_attachments_include_referenced_files_and_narrative(describe):
     assert (
         base64.b64decode(summary["attachments"][0]["data"]).decode().endswith("A &lt;b></h2><div>50 µg</div>")
     )
+
+
+def test_a_report_belongs_to_a_study_by_its_accession_number_and_not_by_the_study_id(describe):
+    accession_number = {"type": coded("ACSN"), "value": "A77"}
+    study = {
+        "resourceType": "ImagingStudy",
+        "identifier": [accession_number, {"type": {"text": "Study ID"}, "value": "1"}],
+    }
+    report = {"resourceType": "DiagnosticReport", "status": "final"}
+    own_report, other_report = (
+        report | {"imagingStudy": [{"identifier": accession_number}]},
+        report | {"identifier": [{"value": "1"}]},
+    )
+    assert describe(study, own_report, other_report)["studyReports"] == [["1"]]

@@ -25,8 +25,9 @@ export const studyUid = (study: Json): string => text(objects(study.identifier).
 
 export const accessionNumber = (study: Json): string => text(objects(study.identifier).find(({ type }) => codes(type).includes("ACSN"))?.value);
 
+/** Returns a resource's order numbers. A Study ID is left out, because scanners often count it up from 1. */
 const numbersOf = (resource: unknown): string[] => distinct(["identifier", "basedOn.identifier", "imagingStudy.identifier", "context.related.identifier"]
-  .flatMap((path) => select(resource, `${path}.value`)).map(text));
+  .flatMap((path) => select(resource, path)).map(object).filter(({ type }) => object(type).text !== "Study ID").map(({ value }) => text(value)));
 
 /** Returns whether a report names a study. Institutions choose their order numbers independently, so only a UID is valid across sources. */
 function isReportOf(report: Entry, study: Entry): boolean {

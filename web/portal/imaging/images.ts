@@ -3,8 +3,11 @@
 export interface Instance {
   series: string;
   uid: string;
+  transferSyntax: string;
   /** The number of its images. A structured report or a PDF has none. */
   frames: number;
+  /** The file's size in bytes, if it is known. */
+  size?: number;
 }
 
 /** The width and centre of the displayed range of values. */

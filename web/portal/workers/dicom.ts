@@ -1,4 +1,4 @@
-// Decodes DICOM images for imaging/wallet-images.ts. It keeps the last file, so that the page sends a file with many frames only once.
+// Decodes DICOM images for imaging/decoder.ts. It keeps the last file, so that the page sends a file with many frames only once.
 
 import "../imaging/quiet-console.ts";
 import { DicomImage, NativePixelDecoder, WindowLevel } from "dcmjs-imaging";
