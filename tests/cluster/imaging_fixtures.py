@@ -8,16 +8,23 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import aiohttp
+import pydicom
 
 from consilium import sdk
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.local_cluster import LocalCluster
-from consilium.testkit.synthetic.studies import STOW_TYPE, stow_body
-from tests.cluster.application_gateway import RECORD_NUMBERS, Caller, Gateway, Reply
+from consilium.testkit.synthetic.studies import STOW_TYPE, stow_body, study_uid
+from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, Caller, Gateway, Reply
 from tests.cluster.ordinary_care_fixtures import strict_gateway
 
+SCANNED_PAGE = {
+    "SeriesNumber": 9,
+    "SOPClassUID": pydicom.uid.SecondaryCaptureImageStorage,
+    "ConversionType": "SD",
+}
+REASON = {"Access-Reason": "Second%20opinion"}
 VIEWER_URL = "https://viewer.example/?study={study}"
 
 
@@ -140,3 +147,19 @@ async def running_region(**settings):
     ):
         archives = [await Archive.register(gateway, "--retrieves") for gateway in (hospital, clinic)]
         yield Region(cluster, *archives, await hospital.service(scope="system/*.cruds"))
+
+
+async def expect_studies(archive, patient, sizes_by_seed):
+    expected = {study_uid(seed): size for seed, size in sizes_by_seed.items()}
+    assert await LOCAL_POLL.poll(lambda: archive.study_sizes(patient.id), expected.__eq__) == expected
+
+
+async def imaging_studies(reader, patient):
+    reply = await reader.get(f"/fhir/ImagingStudy?patient={patient.id}", headers=REASON)
+    assert reply.status == 200, reply.text
+    return [entry["resource"] for entry in reply.json["entry"] if entry["search"]["mode"] == "match"]
+
+
+def first_image(seed):
+    uid = study_uid(seed)
+    return f"studies/{uid}/series/{uid}.1/instances/{uid}.1.1"

@@ -21,41 +21,27 @@ from consilium.contracts.records.records import RECORDS
 from consilium.formats.dicom.attributes import demographics_of
 from consilium.testkit.synthetic.studies import STOW_TYPE, generate_study, stow_body, study_uid
 from tests.cluster.application_gateway import LOCAL_POLL
-from tests.cluster.imaging_fixtures import VIEWER_URL, Archive, running_region
+from tests.cluster.imaging_fixtures import (
+    SCANNED_PAGE,
+    VIEWER_URL,
+    Archive,
+    expect_studies,
+    first_image,
+    imaging_studies,
+    running_region,
+)
 from tests.cluster.ordinary_care_fixtures import create
 from tests.support.dicom_samples import REFUSALS, SAMPLES, VALID
 from tests.support.servers.orthanc import running_orthanc
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
-SCANNED_PAGE = {
-    "SeriesNumber": 9,
-    "SOPClassUID": pydicom.uid.SecondaryCaptureImageStorage,
-    "ConversionType": "SD",
-}
 UNCOMPRESSED = 'multipart/related; type="application/octet-stream"'
-REASON = {"Access-Reason": "Second%20opinion"}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def region():
     async with running_region() as running:
         yield running
-
-
-async def expect_studies(archive, patient, sizes_by_seed):
-    expected = {study_uid(seed): size for seed, size in sizes_by_seed.items()}
-    assert await LOCAL_POLL.poll(lambda: archive.study_sizes(patient.id), expected.__eq__) == expected
-
-
-async def imaging_studies(reader, patient):
-    reply = await reader.get(f"/fhir/ImagingStudy?patient={patient.id}", headers=REASON)
-    assert reply.status == 200, reply.text
-    return [entry["resource"] for entry in reply.json["entry"] if entry["search"]["mode"] == "match"]
-
-
-def first_image(seed):
-    uid = study_uid(seed)
-    return f"studies/{uid}/series/{uid}.1/instances/{uid}.1.1"
 
 
 async def test_dicomweb_client_works_with_its_defaults(region):

@@ -52,6 +52,13 @@ WAITING: Final = SCHEMA.table(
     sa.Column("file", sa.LargeBinary, nullable=False),
 )
 """The acknowledged files that wait for more of their study, so that they can share records."""
+ERASED: Final = SCHEMA.table(
+    "erased",
+    sa.Column("study", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("has_documents", sa.Boolean, primary_key=True),
+)
+"""A keyed hash of each study whose images or documents were erased, so that an archive cannot bring them back."""
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -131,6 +138,20 @@ class ImagingStore:
         with self.database.write() as transaction:
             _delete_parts(transaction, [part.id])
 
+    def erase(self, part: Part) -> None:
+        """Delete a part's rows, and remember that it was erased."""
+        owner = self.database.patient_ref(part.patient)
+        with self.database.write() as transaction:
+            _erase_part(transaction, owner, self._key(part.study_uid), part)
+
+    def erased_kinds(self, patient: bytes, study_uid: str) -> set[bool]:
+        """Return the `has_documents` of each erased part of a study."""
+        query = sa.select(ERASED.c.has_documents).where(
+            ERASED.c.study == self._key(study_uid), ERASED.c.patient == self.database.patient_ref(patient)
+        )
+        with self.database.read() as transaction:
+            return set(transaction.execute(query).scalars())
+
     def add_waiting(self, part: Part, files_by_uid: Mapping[str, Iterable[bytes]], now_ms: int) -> None:
         """Store files that are new to a part."""
         owner = self.database.patient_ref(part.patient)
@@ -185,9 +206,16 @@ def erase_copies(
     transaction: DatabaseTransaction, patient: bytes, is_erased: Callable[[bytes], bool]
 ) -> None:
     """Delete the parts whose ImagingStudy has been erased, with their waiting files."""
-    parts = [transaction.unpack(row.value, Part) for row in transaction.rows_of(PARTS, patient)]
-    if erased_ids := [part.id for part in parts if is_erased(part.record)]:
-        _delete_parts(transaction, erased_ids)
+    for row in list(transaction.rows_of(PARTS, patient)):
+        if is_erased((part := transaction.unpack(row.value, Part)).record):
+            _erase_part(transaction, row.patient, row.study, part)
+
+
+def _erase_part(transaction: DatabaseTransaction, owner: bytes, study_key: bytes, part: Part) -> None:
+    transaction.insert_new(
+        ERASED, [{"study": study_key, "patient": owner, "has_documents": part.has_documents}]
+    )
+    _delete_parts(transaction, [part.id])
 
 
 def _delete_parts(transaction: DatabaseTransaction, part_ids: Collection[bytes]) -> None:

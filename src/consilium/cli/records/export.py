@@ -15,9 +15,20 @@ from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import person, signed
 from consilium.appkit.cli.timestamps import when
-from consilium.client.documents.export_format import ERASED, INDEX_FILE, PAGE_FILE, SCOPE_NOTES, Index
+from consilium.cli.records.study_files import RECORD_BYTES_MAX, content_ids_of, write_study
+from consilium.client.documents.export_format import (
+    ERASED,
+    INDEX_FILE,
+    PAGE_FILE,
+    SCOPE_NOTES,
+    Index,
+    resource_in,
+)
+from consilium.client.documents.package_files import open_package
 from consilium.client.operations.charts import export, export_verification
 from consilium.client.session import Session
+from consilium.client.user_files import private_folder, require_free
+from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 
 OMISSIONS_SHOWN_MAX: Final = 20
@@ -72,6 +83,45 @@ def verify(
     """
     index = export_verification.verify(folder, ceremony.read_genesis(genesis))
     report.answer(_answer(index, folder, "Every file is verified."))
+
+
+@app.command(
+    "images", epilog=example("consilium export images ada/ --genesis demo/genesis.json --out scans/")
+)
+@reported
+def images(
+    report: Report,
+    folder: Annotated[
+        Path, argument("PATH", "The export's folder, or a ZIP archive such as the portal saves.")
+    ],
+    genesis: options.Genesis,
+    out: Annotated[Path, variant(options.OutFolder, "The folder to create.")],
+) -> None:
+    """Verify an export offline, and write its studies as DICOM files."""
+    require_free(out)
+    index = export_verification.verify(folder, ceremony.read_genesis(genesis))
+    file_names = {bytes.fromhex(entry.record): entry.file for entry in index.records}
+    file_count, incomplete_ids = 0, []
+    private_folder(out)
+    with open_package(folder) as files:
+        for entry in index.records:
+            if entry.resource_type != "ImagingStudy" or entry.status == "superseded":
+                continue
+            study = resource_in(files, entry.file) or {}
+            if not (content_ids := set(content_ids_of(study))) <= file_names.keys():
+                incomplete_ids.append(entry.record)
+            elif content_ids:
+                file_count += write_study(
+                    study,
+                    lambda record_id: files.read(file_names[record_id], RECORD_BYTES_MAX),
+                    out / entry.record,
+                )
+    message = f"{out} has {file_count} DICOM files."
+    if incomplete_ids:
+        raise Refused(
+            "export.incomplete", f"{message} The export lacks images of {', '.join(incomplete_ids)}"
+        )
+    report.answer(Answer({"folder": str(out), "files": file_count}, message))
 
 
 def summary(index: Index, folder: Path) -> list[str]:

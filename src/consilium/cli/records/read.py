@@ -40,10 +40,11 @@ from consilium.runtime.lazy_exports import lazy_module
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from consilium.cli.records import files
+    from consilium.cli.records import files, study_files
     from consilium.client.operations.charts import guests, own_records
 else:
     files = lazy_module("consilium.cli.records.files")
+    study_files = lazy_module("consilium.cli.records.study_files")
     guests = lazy_module("consilium.client.operations.charts.guests")
     own_records = lazy_module("consilium.client.operations.charts.own_records")
 
@@ -347,6 +348,8 @@ async def _read(
                             )
             if is_complete:
                 await asyncio.to_thread(decisions.forget_all)
+            if any(file_json["resource_type"] == "ImagingStudy" for file_json in results.files):
+                await asyncio.to_thread(study_files.write_saved_studies, results.files, out_folder)
             originals_by_copy = await copies.copies(session, results.said)
             for file_json in results.files:
                 original_id = originals_by_copy.get(bytes.fromhex(file_json["record"]))

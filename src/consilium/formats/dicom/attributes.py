@@ -6,6 +6,7 @@ Sources: DICOM PS3.18, annex F; PS3.6 for the tags.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from datetime import date
 from typing import Any, Final, TypeAlias
 
@@ -50,8 +51,8 @@ _ORDER_NUMBERS: Final = (ACCESSION_NUMBER, "00402016", "00402017")
 _CODE_VALUE, _CODE_SCHEME, _CODE_MEANING = "00080100", "00080102", "00080104"
 _CODE_SYSTEMS: Final = {
     "DCM": DICOM_CODES,
-    "SCT": "http://snomed.info/sct",
-    "LN": "http://loinc.org",
+    **dict.fromkeys(("SCT", "SNOMED", "SNOMEDCT"), "http://snomed.info/sct"),
+    **dict.fromkeys(("LN", "LOINC"), "http://loinc.org"),
     "I10": "http://hl7.org/fhir/sid/icd-10",
     "I10C": "http://hl7.org/fhir/sid/icd-10-cm",
     "I9C": "http://hl7.org/fhir/sid/icd-9-cm",
@@ -147,6 +148,8 @@ def demographics_of(attributes: Attributes) -> dict[str, Any]:
 
 
 def _printable(text: str) -> str:
+    with suppress(UnicodeError):  # Some devices copy UTF-8 from a worklist, but declare Latin-1 or nothing.
+        text = text.encode("latin-1").decode()
     if not text.isprintable():
         text = "".join(character if character.isprintable() else " " for character in text)
     return " ".join(text.split())

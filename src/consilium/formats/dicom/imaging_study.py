@@ -71,9 +71,11 @@ def with_series(
     all_series = sorted(series_by_uid.values(), key=lambda series: series.get("number", 0))
     return {
         **study,
-        "modality": list({series["modality"]["code"]: series["modality"] for series in all_series}.values()),
+        "modality": list(
+            {series["modality"].get("code"): series["modality"] for series in all_series}.values()
+        ),
         "numberOfSeries": len(all_series),
-        "numberOfInstances": sum(series["numberOfInstances"] for series in all_series),
+        "numberOfInstances": sum(series.get("numberOfInstances", 0) for series in all_series),
         "series": all_series,
     }
 

@@ -29,7 +29,8 @@ def pack(upload: Upload, files: Sequence[ReceivedFile], study_header: HeaderFiel
         details_offset, offset = details_offset + len(file.details), offset + len(file.content)
     series = {file.entry.series: file.summary.series for file in files}
     index = msgspec.json.encode(BatchIndex(1, PACK_BYTES, series, entries))
-    header = msgspec.structs.replace(study_header, resource_id="", full_url="", media_type=OCTETS)
+    # The records keep the study's names, so that a patient who withholds the study also withholds its images.
+    header = msgspec.structs.replace(study_header, media_type=OCTETS)
     contents = [Content([index], len(index), msgspec.structs.replace(header, media_type="application/json"))]
     spans_by_pack: list[tuple[list[range], list[range]]] = [([], []) for _ in range(0, offset, PACK_BYTES)]
     for number, span in _cut([file.details for file in files], 0):

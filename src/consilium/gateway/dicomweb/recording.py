@@ -18,7 +18,10 @@ import msgspec
 import structlog
 
 from consilium.appkit.policy.operations import OperationClass
+from consilium.client.content_ids import content_ids_in, with_copies
 from consilium.client.continuations import counterpart
+from consilium.client.operations.records import corrections
+from consilium.client.operations.records.contents import copy_of, own_key
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session, new_id
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
@@ -26,7 +29,7 @@ from consilium.contracts.records import records, tombstones
 from consilium.contracts.writing.corrections import VERSIONS
 from consilium.database.imaging import ImagingStore, Part
 from consilium.formats.dicom.imaging_study import with_series
-from consilium.formats.dicom.layout import PACK_BYTES, Batch
+from consilium.formats.dicom.layout import PACK_BYTES, UID_SYSTEM, Batch, batches_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core import request_facts
@@ -34,12 +37,15 @@ from consilium.gateway.core.requester import FhirRequester, sender_of
 from consilium.gateway.dicomweb.packing import pack
 from consilium.gateway.dicomweb.uploads import ReceivedFile, Upload
 from consilium.gateway.files.storing import ContentStore
+from consilium.gateway.rest.files import allow_transfer
 from consilium.gateway.shared.locks import exclusive
+from consilium.gateway.writes.misfiled import was_misfiled
 from consilium.ingest.classification.imaging import security_labels
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.patients import document, minimal_patient
 from consilium.ingest.validation.bundle import Entry
@@ -75,6 +81,7 @@ class StudyRecorder:
         self._session = services.session
         self._database = services.database
         self._queue = services.senders.writes.queue
+        self._write_store = services.senders.writes.store
         self._journal = journal
         self._store = store
         self._contents = contents
@@ -94,13 +101,20 @@ class StudyRecorder:
 
     async def add(
         self, requester: FhirRequester, patient: bytes, upload: Upload, files: Sequence[ReceivedFile]
-    ) -> None:
-        """Store the files of one study durably, except for those that are stored already. Raises Refused."""
+    ) -> list[ReceivedFile]:
+        """Store a study's new files durably, and return those that an erasure keeps out. Raises Refused."""
         study_uid = files[0].summary.study_uid
+        if await self.was_moved(patient, study_uid):
+            raise Refused("dicom.unmatched_patient", "staff have moved this study to another patient's chart")
         async with self._locked(patient, study_uid):
             parts = await self._current_parts(patient, study_uid)
+            erased_kinds = await self._database.query(self._store.erased_kinds, patient, study_uid)
+            erased_files = [file for file in files if file.summary.is_document in erased_kinds]
+            files = [file for file in files if file.summary.is_document not in erased_kinds]
             categories = await self._study_categories(patient, parts, files)
             files, changed_uids = await self._without_repeats(parts, files)
+            underprotected_ids = {part.id for part in parts if not categories <= part.categories}
+            parts = [msgspec.structs.replace(part, categories=part.categories | categories) for part in parts]
             additions = []
             for has_documents in (False, True):
                 if own_files := [file for file in files if file.summary.is_document == has_documents]:
@@ -111,6 +125,9 @@ class StudyRecorder:
                         payload = await self._classify(part, self._describe(part, own_files, Counter()))
                         requester.access.require(OperationClass.WRITE, "ImagingStudy", payload.classes)
                     additions.append((part, own_files))
+            for part in parts:
+                if part.id in underprotected_ids:
+                    await self._relabel(part, requester)
             for part, own_files in additions:
                 if (
                     part.record
@@ -120,6 +137,12 @@ class StudyRecorder:
                     await self._hold(part, upload, own_files)
                 else:
                     await self._record(part, upload, own_files, requester.session)
+        return erased_files
+
+    async def was_moved(self, patient: bytes, study_uid: str) -> bool:
+        """Return whether staff have moved a study out of this patient's chart."""
+        token = f"{UID_SYSTEM}|urn:oid:{study_uid}"
+        return await self._database.query(was_misfiled, self._write_store, patient, "ImagingStudy", [token])
 
     async def flush(self, waiting_part: Part) -> bool:
         """Record a study's waiting files. If that fails, log the reason, keep them, and return False."""
@@ -148,9 +171,9 @@ class StudyRecorder:
             yield
 
     async def _current_parts(self, patient: bytes, study_uid: str) -> list[Part]:
-        """Return a study's parts, after forgetting those whose record is no longer the newest.
+        """Return a study's parts, after catching up with their records, which staff may have changed or deleted.
 
-        That happens after a deletion, a crash or a restore. A new version could then drop images from the chart.
+        The ledger can also be ahead after a crash or a restore.
         """
         for part in await self._database.query(self._store.parts_of, patient, study_uid):
             record, continuation = await self._session.states(
@@ -164,13 +187,47 @@ class StudyRecorder:
                         "gateway.unreachable", "the study's earlier images are still being recorded"
                     )
             if record and record.envelope == tombstones.BLANK:
-                await self._database.run(self._store.forget, part)
+                await self._database.run(self._store.erase, part)
             elif record is None or (version and (version.later or (continuation and version.earlier))):
+                if record and (newest_part := await self._newest_version(part)):
+                    await self._database.run(self._store.save, newest_part, {})
+                    continue
                 await self._record_waiting(
                     part, Part(new_id(), patient, study_uid, part.categories, part.has_documents)
                 )
                 await self._database.run(self._store.forget, part)
         return await self._database.query(self._store.parts_of, patient, study_uid)
+
+    async def _newest_version(self, part: Part) -> Part | None:
+        """Return a part with its newest record and that record's categories, or None if it has been withdrawn."""
+        (record_id,) = await corrections.newest(self._session, [part.record])
+        record = await read_own_record(self._session, record_id)
+        if (
+            record is None
+            or record.resource.get("status") == "entered-in-error"
+            or not batches_of(record.resource)
+        ):
+            return None
+        names = [f"ImagingStudy/{record_id.hex()}"]
+        noted = await self._database.query(self._earlier_classes.by_reference, part.patient, names)
+        categories = frozenset((await self._classify(part, record.resource)).classes).union(*noted.values())
+        return msgspec.structs.replace(
+            part, categories=categories - {GENERAL}, resource=record.raw, record=record_id
+        )
+
+    async def _relabel(self, part: Part, requester: FhirRequester) -> None:
+        """Copy a part's images to the categories that it has gained, and write a version that names the copies."""
+        study = self._describe(part, (), Counter())
+        payload, copies = await self._classify(part, study), {}
+        requester.access.require(OperationClass.WRITE, "ImagingStudy", payload.classes)
+        for source_id in content_ids_in(part.resource):
+            if (record := await self._session.state(records.RECORDS, source_id)) is None:
+                raise Refused("gateway.records_missing", "the ledger lacks some of the study's images")
+            copies[source_id] = copy_of(*await own_key(self._session, source_id, record), payload.header)
+        allow_transfer(sum(copy.size for copy in copies.values()))
+        copy_ids = await self._contents.store(part.patient, payload.classes, list(copies.values()))
+        resource = with_copies(msgspec.json.encode(study), dict(zip(copies, copy_ids, strict=True)))
+        await self._save_version(part, resource, (), requester.session)
 
     async def _study_categories(
         self, patient: bytes, parts: Sequence[Part], files: Sequence[ReceivedFile]
@@ -226,7 +283,11 @@ class StudyRecorder:
         contents = await asyncio.to_thread(pack, upload, files, payload.header)
         index_id, *content_ids = await self._contents.store(part.patient, payload.classes, contents)
         study["extension"] = [*study.get("extension", ()), Batch(index_id, tuple(content_ids)).extension()]
-        resource = msgspec.json.encode(study)
+        await self._save_version(part, msgspec.json.encode(study), files, recorder)
+
+    async def _save_version(
+        self, part: Part, resource: bytes, files: Sequence[ReceivedFile], recorder: Session | None
+    ) -> None:
         record_id = await self._write(part, resource, recorder)
         new_version = msgspec.structs.replace(part, resource=resource, record=record_id)
         await self._database.run(self._store.save, new_version, _digests(files))
@@ -237,15 +298,24 @@ class StudyRecorder:
         self, part: Part, files: Sequence[ReceivedFile], added_counts: Counter[str]
     ) -> dict[str, Any]:
         study = msgspec.json.decode(part.resource)
-        study |= {name: value for name, value in files[0].summary.study.items() if name not in study}
+        if files:
+            study |= {name: value for name, value in files[0].summary.study.items() if name not in study}
         study |= {"id": part.id.hex(), "subject": {"reference": f"Patient/{part.patient.hex()}"}}
         if part.categories:
-            study["meta"] = {"security": security_labels(part.categories, self._classifier.table)}
+            labels = [
+                label for label in study.get("meta", {}).get("security", ()) if label.get("code") != "N"
+            ]
+            new_labels = security_labels(part.categories, self._classifier.table)
+            study.setdefault("meta", {})["security"] = labels + [
+                label for label in new_labels if label not in labels
+            ]
         return with_series(study, {file.entry.series: file.summary.series for file in files}, added_counts)
 
     async def _classify(self, part: Part, study: Mapping[str, Any]) -> Payload:
         """Classify an ImagingStudy as the ingestion queue will, so that its images get the same categories."""
-        raw = msgspec.json.encode(study)
+        # The recorded version will name a batch, which tells the classifier that its series are already labelled.
+        extensions = [*study.get("extension", ()), Batch(part.id, ()).extension()]
+        raw = msgspec.json.encode({**study, "extension": extensions})
         entry = Entry(0, _address(part), "ImagingStudy", part.id.hex(), (0, len(raw)), raw)
         bundle = document(minimal_patient(part.patient).person, [entry]).bundle
         (payload,) = (await self._classifier.prepare(bundle, part.patient)).payloads

@@ -29,7 +29,7 @@ FILES_MAX: Final = 50_000
 _FAILED, _STORED, _OTHER_FAILURES = "00081198", "00081199", "0008119A"
 _FAILURE_REASON, _ERROR_COMMENT = "00081197", "00000902"
 _PROCESSING_FAILURE, _CANNOT_UNDERSTAND = 0x0110, 0xC000
-_INSTANCE_ERRORS: Final = ("dicom.invalid", "dicom.unmatched_patient")
+_INSTANCE_ERRORS: Final = ("dicom.invalid", "dicom.unmatched_patient", "erasure.erased")
 
 
 class _Report:
@@ -98,9 +98,16 @@ async def store(studies: Studies, request: web.Request, requester: FhirRequester
             request_facts.report(patients=[patient])
             try:
                 retrieved_digests = await _retrieved_digests(studies, requester, patient, study_uid)
-                if new_files := [file for file in files if file.entry.digest not in retrieved_digests]:
-                    await studies.recorder.add(requester, patient, upload, new_files)
-                report.stored(files)
+                new_files = [file for file in files if file.entry.digest not in retrieved_digests]
+                erased_files = (
+                    await studies.recorder.add(requester, patient, upload, new_files) if new_files else []
+                )
+                erased_uids = {file.entry.uid for file in erased_files}
+                report.stored([file for file in files if file.entry.uid not in erased_uids])
+                if erased_files:
+                    report.failed(
+                        erased_files, Refused("erasure.erased", "an erased study is not stored again")
+                    )
             except Refused as refusal:
                 report.failed(files, refusal)
     return report.response()

@@ -103,6 +103,10 @@ class Studies:
         patients = await self.named_patients(request, requester)
         if patients is None:
             patients = await self.services.database.query_shared(self.store.patients_of, uid)
+            if len(patients) > 1:  # The chart that a study was moved from must not be opened.
+                patients = [
+                    patient for patient in patients if not await self.recorder.was_moved(patient, uid)
+                ] or patients
             if not patients:
                 charts = self.services.senders.writes.charts
                 open_charts = await opened_anywhere(charts, requester, lambda chart: uid in studies_in(chart))

@@ -88,6 +88,15 @@ def names_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
     if resource_type in ("Encounter", "ServiceRequest"):
         prefix = VISIT_NUMBER if resource_type == "Encounter" else ORDER_NUMBER
         names += [f"{prefix}|{number.get('value')}" for number in parts(resource.get("identifier"))]
+    if resource_type == "ServiceRequest":
+        studies = (
+            link for link in parts(resource.get("supportingInfo")) if link.get("type") == "ImagingStudy"
+        )
+        names += [
+            f"{ORDER_NUMBER}|{number.get('value')}"
+            for link in studies
+            for number in parts(link.get("identifier"))
+        ]
     return names + _identifiers(resource.get("identifier"))
 
 

@@ -14,6 +14,8 @@ import unicodedata
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from consilium.formats.dicom.layout import batches_of
+
 NAME_CHARS_MAX: Final = 120
 """Longer texts are treated as narrative, not as the name of a concept."""
 FOREIGN_SHARE_MAX: Final = 0.25
@@ -88,6 +90,9 @@ def texts_of(resource: Mapping[str, Any]) -> list[str]:
     narrative = resource.get("text")
     if isinstance(narrative, dict) and narrative.get("status") in _GENERATED_STATUSES:
         resource = {name: value for name, value in resource.items() if name != "text"}
+    if resource.get("resourceType") == "ImagingStudy" and batches_of(resource):
+        # The gateway has labelled these series by radiology's vocabulary, in which "GAD" is gadolinium.
+        resource = {name: value for name, value in resource.items() if name != "series"}
     texts: list[str] = []
     _add_texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED, texts)
     return texts

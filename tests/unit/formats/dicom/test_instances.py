@@ -76,3 +76,14 @@ def test_a_rendered_image_follows_the_standards_window(interpretation):
     brightness = np.clip((dataset.pixel_array - 1024.0 - 39.5) / 399 + 0.5, 0, 1)
     expected = 255 * (brightness if interpretation == "MONOCHROME2" else 1 - brightness)
     assert np.abs(np.asarray(picture) - expected).max() < 0.51
+
+
+@pytest.mark.parametrize("character_set", ["", "ISO_IR 100"])
+@pytest.mark.parametrize("encoding", ["latin-1", "utf-8"])
+def test_a_name_survives_a_wrongly_declared_character_set(character_set, encoding):
+    (file,) = generate_study(
+        {"id": "1"}, SpecificCharacterSet=character_set, PatientName="Weiß^Jörg".encode(encoding)
+    )
+    assert attributes.demographics_of(read(file).details.attributes)["name"] == [
+        {"family": "Weiß", "given": ["Jörg"]}
+    ]

@@ -39,6 +39,7 @@ _VITAL_SIGNS: Final = frozenset(
     }
 )
 """The LOINC codes of vital signs."""
+_MODALITIES: Final = ("CR", "DX", "MG", "MR", "MRI", "NM", "PET", "RF", "US", "XA", "XR")
 _RADIOLOGY: Final = re.compile(r"(?<![A-Z])(?:RIS|RAD|RADIOLOGY|PACS)(?![A-Z])")
 _LABORATORY: Final = re.compile(r"LAB|(?<![A-Z])LIM?S(?![A-Z])")
 _PATHOLOGY: Final = re.compile(r"PATH")
@@ -66,6 +67,12 @@ def category(obx: Segment, order: Order, application: str, *, is_result: bool) -
         return "laboratory"
     is_laboratory = order.specimens or _LABORATORY.search(application.upper())
     return "laboratory" if is_laboratory and not _PATHOLOGY.search(application.upper()) else None
+
+
+def is_imaging(obr: Segment) -> bool:
+    """Return whether an OBR is about an imaging examination. Radiology systems often put the modality in OBR-24."""
+    section = obr.peek(24).upper()
+    return section in _MODALITIES or (SECTIONS.get(section) or _kind_of_service(obr, 4)) == "imaging"
 
 
 def _kind_of_service(segment: Segment | None, field: int, *, by_name: bool = True) -> OrderKind | None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.resources.categories import is_imaging
 from consilium.ingest.readers.hl7v2.resources.timing import PRIORITIES, schedules
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
+    coded,
     concept,
     each,
     entity_identifier,
@@ -35,6 +38,8 @@ _STATUSES: Final = {
     **dict.fromkeys(("DC", "RP"), "stopped"),
     "HD": "on-hold",
 }
+_STUDY_UID_FIELDS: Final = {"IPC": 3, "ZDS": 1}
+_UID: Final = re.compile(r"[0-2](?:\.[0-9]+)+")
 _STARTING: Final = dict.fromkeys(("NW", "OK", "AF", "RL", "OE", "OR", "RO", "PY"), "active")
 
 
@@ -56,6 +61,23 @@ def order_numbers(order: Order) -> list[Json]:
         for segment in (order.request, order.common)
     )
     return list({str(number): number for number in identifiers if number}.values())
+
+
+def study_references(order: Order, obr: Segment) -> list[Json]:
+    """Refer to an order's images by their accession number and study UID, which IHE puts in OBR-18, IPC and ZDS."""
+    controls = [segment for segment in order.others if segment.name in _STUDY_UID_FIELDS]
+    if not controls and not (obr.peek(18) and is_imaging(obr)):
+        return []
+    numbers = dict.fromkeys(
+        [obr.text(18), *(segment.text(1) for segment in controls if segment.name == "IPC")]
+    )
+    identifiers: list[Json] = [
+        {"type": coded("v2-0203", "ACSN"), "value": number} for number in numbers if number
+    ]
+    for segment in controls:
+        if _UID.fullmatch(segment.peek(field := _STUDY_UID_FIELDS[segment.name])):
+            identifiers.append({"system": "urn:dicom:uid", "value": f"urn:oid:{segment.text(field)}"})
+    return [{"type": "ImagingStudy", "identifier": identifier} for identifier in identifiers]
 
 
 def authored(orc: Segment | None) -> str | None:
@@ -97,5 +119,6 @@ def service_request(order: Order, obr: Segment) -> Json | None:
         authoredOn=authored(orc),
         requester=first_person(orc, 12) or first_person(obr, 16),
         reasonCode=[*each(concept, obr, 31), *each(concept, orc, 16)],
+        supportingInfo=study_references(order, obr),
         note=present(without_empty(text=joined(remarks)), *notes_of(orc, obr)),
     )

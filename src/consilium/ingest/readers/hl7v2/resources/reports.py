@@ -9,7 +9,7 @@ from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
 from consilium.ingest.readers.hl7v2.resources.categories import SECTIONS
 from consilium.ingest.readers.hl7v2.resources.observations import IN_ERROR, STATUSES, status_of
-from consilium.ingest.readers.hl7v2.resources.orders import order_numbers
+from consilium.ingest.readers.hl7v2.resources.orders import order_numbers, study_references
 from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, as_text, kind_of
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     UNKNOWN,
@@ -95,6 +95,7 @@ def report(
         **report_times(order),
         resultsInterpreter=each(_interpreter, obr, 32),
         result=[{"reference": reference} for reference in result_references],
+        imagingStudy=study_references(order, obr),
         conclusion=joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments)),
         presentedForm=present(
             text_attachment("\n".join(text for _, text in lines).strip("\n")),
