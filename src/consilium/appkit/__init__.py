@@ -351,7 +351,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "local_times": ("read", "written"),
     "members": (
         *("STORES", "Item", "Kind", "Notice", "Origin", "Part", "add_to_inbox"),
-        *("finish", "origins_of", "read_own", "received", "send"),
+        *("finish", "has_write_basis", "origins_of", "read_own", "received", "send"),
     ),
     "naming": ("current",),
     "output": ("table",),

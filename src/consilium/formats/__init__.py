@@ -177,6 +177,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "RESOURCE_TYPES",
         "Rule",
         "Rules",
+        "check_cells",
         "check_orders",
         "check_patient",
         "not_checked",

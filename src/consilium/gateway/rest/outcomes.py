@@ -54,7 +54,6 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "gateway.no_permission": ErrorStatus(403, "forbidden"),
     "gateway.records_missing": ErrorStatus(409, "incomplete"),
     "gateway.response_gone": ErrorStatus(410, "deleted"),
-    "vault.no_room": ErrorStatus(507, "no-store"),
     "gateway.too_large": ErrorStatus(413, "too-long"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),
     "gateway.not_found": ErrorStatus(404, "not-found"),

@@ -119,7 +119,7 @@ async def test_a_denied_slice_does_not_stop_the_remaining_slices(custody: Custod
 async def test_a_patient_without_records_still_gets_an_access_request(
     custody: Custody, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def none(rpc: Any, subject: bytes) -> list[Any]:
+    async def none(rpc: Any, subject: bytes, *, with_parts: bool = False) -> list[Any]:
         return []
 
     async def state(slot: Any, *parts: bytes) -> Any:
@@ -136,7 +136,7 @@ async def test_a_patient_without_records_still_gets_an_access_request(
 def chart(custody: Custody, monkeypatch: pytest.MonkeyPatch) -> Custody:
     """A patient with a record of each of IDS."""
 
-    async def lines(rpc: Any, subject: bytes) -> list[Any]:
+    async def lines(rpc: Any, subject: bytes, *, with_parts: bool = False) -> list[Any]:
         return [SimpleNamespace(record=one, visible=True, written=None, later=None) for one in IDS]
 
     async def no_links(session: Any, opened: Any) -> list[Any]:
