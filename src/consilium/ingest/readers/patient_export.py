@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from consilium.client.content_ids import content_ids_in, is_content
 from consilium.client.documents import export_format as layout
 from consilium.client.documents.export_format import Entry, Index, bundles_of, resource_bytes
 from consilium.client.documents.listings import LISTING_TYPE
@@ -47,6 +48,10 @@ _LISTS: Final = {
     layout.LOCAL_READS_FILE: "reads of an institution's own records",
     layout.STAFF_READS_FILE: "reads by staff",
 }
+_STORED_CONTENT: Final = (
+    "an import copies no study or large file: write a study's files with `consilium export images` and store them "
+    "by DICOMweb, or record a file with `consilium records send`"
+)
 _CODES: Final = {name: code for code, name in NAMES.items()}
 
 
@@ -67,6 +72,9 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
                 outcome.remarks.add(*validated.remarks)
                 outcome.left_out.add(*validated.faults)
                 if validated.faults:
+                    continue
+                if content_ids_in(validated.resource.raw):
+                    outcome.left_out.add(Problem("bundle.malformed", entry.file, _STORED_CONTENT))
                     continue
                 positions.append(_add(spool, validated, entry))
                 reference = validated.resource.full_url or f"{validated.kind}/{validated.id}"
@@ -194,6 +202,8 @@ def _skip_reason(entry: Entry) -> str | None:
         return "its author had no basis to record it, and the patient has not confirmed it"
     if entry.status == "current" and not entry.resource_type:
         categories = ", ".join(entry.categories)
+        if is_content(bytes.fromhex(entry.record)):
+            return f"{_STORED_CONTENT} (category: {categories})"
         return f"it is not a FHIR resource: record it with `consilium records send` (category: {categories})"
     return None
 

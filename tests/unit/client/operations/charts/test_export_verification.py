@@ -15,6 +15,7 @@ import pytest
 
 from consilium import sdk
 from consilium.cli.records import import_report
+from consilium.client.content_ids import CONTENT_URN, new_content_id
 from consilium.client.crypto import stream
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.documents import bag, export_format as layout
@@ -415,6 +416,22 @@ async def test_an_import_keeps_bundles_that_share_a_urn_separate(care, tmp_path,
         parts = [[part.spool.get(place) for place in part.places] for part in found.parts]
     targets = [[resource.raw for resource in part if resource.full_url == urn] for part in parts]
     assert targets == [[drug] for drug in drugs]
+
+
+async def test_an_import_reports_a_file_whose_content_it_cannot_copy(care, tmp_path, monkeypatch):
+    source = {"url": "urn:consilium:file", "valueUri": CONTENT_URN + new_content_id().hex()}
+    binary = {"resourceType": "Binary", "contentType": "image/tiff", "_data": {"extension": [source]}}
+    payload = Payload(json.dumps(binary).encode(), HeaderFields("Binary", "", "application/fhir+json"))
+    await records.import_records(care.north, care.petra.identity, [payload])
+    await care.tick()
+    monkeypatch.setattr(ceremony, "read_genesis", lambda path: care.harness.genesis)
+    package = await exported(care, tmp_path / "petra")
+    with import_report.read_export(SimpleNamespace(note=[].append), package.folder, Path()) as found:
+        assert not any(
+            b"image/tiff" in part.spool.get(place).raw for part in found.parts for place in part.places
+        )
+        reasons = [problem.reason for outcome in found.outcomes for problem in outcome.left_out.listed]
+    assert sum("consilium export images" in reason for reason in reasons) == 1
 
 
 async def test_a_guardians_export_has_only_general_records(care, tmp_path):
