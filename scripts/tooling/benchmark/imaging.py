@@ -130,7 +130,7 @@ async def _compare_with_orthanc(
     study, pixel_bytes = f"studies/{studies.study_uid()}", arguments.images * 2 * IMAGE_ROWS**2
     with TemporaryDirectory(prefix="consilium-imaging-") as folder:
         async with running_orthanc(Path(folder), reader.url, "unused", "unused") as orthanc:
-            archive, files = Caller(reader.http, orthanc.url), _study(patient, arguments.images)
+            archive, files = Caller(orthanc.http, orthanc.url), _study(patient, arguments.images)
             for _ in range(0, arguments.images, ORTHANC_BATCH_IMAGES):
                 body = await asyncio.to_thread(
                     b"".join, studies.stow_body(islice(files, ORTHANC_BATCH_IMAGES))
