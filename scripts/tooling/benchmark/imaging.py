@@ -25,6 +25,7 @@ import psutil
 from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic import studies
 from scripts.tooling.benchmark.files import peak_resident_mib
@@ -39,6 +40,7 @@ TIMEOUT: Final = aiohttp.ClientTimeout(total=1_800)
 IDLE_SAMPLE_S: Final = 3
 IDLE_CORES_MAX: Final = 0.5
 IDLE_WAIT_S: Final = 600
+COPY_POLL: Final = Retry(first_s=1.0, max_s=5.0, within_s=IDLE_WAIT_S)
 AS_STORED: Final = 'multipart/related; type="application/dicom"; transfer-syntax=*'
 
 
@@ -78,8 +80,7 @@ async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) ->
             location, figures["file_upload_s"] = await _upload(writer, "/fhir/Binary", pieces, headers)
             await _wait_until_idle(processes)
             path = location[location.index("/fhir/") :].partition("/_history")[0]
-            await _authorization(reader)
-            await reader.get(f"/fhir/DocumentReference?patient={patient['id']}")  # This opens the chart.
+            await COPY_POLL.poll(lambda: _is_served(reader, patient["id"], path))
             figures["file_download_s"] = await _download_seconds(
                 reader, path, "application/octet-stream", arguments.mebibytes * MIB
             )
@@ -173,6 +174,14 @@ async def _upload(
         if not response.ok:
             raise SystemExit(f"error: {path}: {(await response.text())[:2_000]}")
         return response.headers.get("Location", ""), time.perf_counter() - started_s
+
+
+async def _is_served(reader: Caller, patient_id: str, path: str) -> bool:
+    """Open the chart, and return whether enough custodians have copied one of its files."""
+    headers = await _authorization(reader)
+    await reader.get(f"/fhir/DocumentReference?patient={patient_id}")
+    async with reader.http.get(reader.url + path, headers=headers, timeout=TIMEOUT) as response:
+        return response.ok
 
 
 async def _download_seconds(caller: Caller, path: str, media_type: str, bytes_min: int) -> float:
