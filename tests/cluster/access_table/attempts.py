@@ -253,6 +253,9 @@ async def order_medicines(hospital):
     async def write(patient, name):
         request = {"resourceType": "MedicationRequest", "status": "active", "intent": "order"}
         request |= {"medicationCodeableConcept": {"text": name}, "subject": subject(patient)}
+        # An order of today would explain the reads that a later row attributes to a visit.
+        ordered_s = (hospital.institution.clock_ms - 2 * DAY_MS) // 1_000
+        request["authoredOn"] = datetime.fromtimestamp(ordered_s, UTC).isoformat()
         reply = accepted(await service.post("/fhir/MedicationRequest", request))
         await hospital.gateway.anchored(service, reference := f"MedicationRequest/{reply.json['id']}")
         return (patient.id, name), reference
