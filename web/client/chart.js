@@ -3,6 +3,7 @@
 
 import { isPart } from "./content-ids.ts";
 import { eventsOfAll } from "./events.js";
+import { loadSodium } from "./sodium.js";
 
 export const KINDS = ["corrections.corrected", "erasure.carried_out", "records.anchored", "records.completed", "writing.confirmed",
   "writing.hidden", "writing.recorded", "writing.unfounded"];
@@ -20,6 +21,7 @@ export const KINDS = ["corrections.corrected", "erasure.carried_out", "records.a
  * @returns {Promise<Line[]>}
  */
 export async function chartOf(session, patient = session.identity) {
+  await loadSodium();
   const told = { lines: new Map(), places: new Map(), complete: new Set(), written: new Map(), later: new Map(), erased: [] };
   for await (const event of eventsOfAll(session.rpc, { kinds: KINDS, subject: patient })) note(told, event);
   const lines = [...told.lines.values()].filter((one) => told.complete.has(placeOf(one.author, one.bundle)));
