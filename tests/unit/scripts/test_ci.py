@@ -48,6 +48,7 @@ TOOLS = [
     "promtool",
     "nginx",
     "pgbouncer",
+    "Orthanc",
     "helm",
     "cargo",
     "openssl",
