@@ -178,9 +178,11 @@ async def test_the_ehr_walkthrough_shares_a_record_with_another_institution(
         index = json.loads((folder / "chart/index.json").read_text())
         assert sorted(record["resource_type"] for record in index) == ["Observation", "Patient"]
 
-        (correct,), (search,) = _guide_blocks("writing.md"), _guide_blocks("endpoint.md")
+        (correct,), (search, upload) = _guide_blocks("writing.md"), _guide_blocks("endpoint.md")
         await run(correct)
         assert '"valueInteger":61' in await run(search)
+        (folder / "gait.mp4").write_bytes(bytes(1_000))
+        assert '"contentType":"video/mp4"' in (await run(upload)).replace(" ", "")
         read_ward, export_ward = _guide_blocks("bulk-data.md")
         assert '"family":"Example"' in (await run(read_ward)).replace(" ", "")
         assert "HTTP/1.1 202" in await run(export_ward)
