@@ -90,11 +90,16 @@ class SimulatedLoop(VirtualTimeLoop):
         super().__init__()
         self.ports: dict[int, Callable[[Any, str], None]] = {}
         """The callback that accepts connections at each open port."""
+        self.clock_errors_s: dict[str, float] = {}
+        """How far the wall clock of each process is ahead, by the process's name."""
         self._dialled: WeakKeyDictionary[socket.socket, MemoryTransport] = WeakKeyDictionary()
 
     def wall_s(self) -> float:
-        """Return the simulated time in seconds since 1970."""
-        return BEGINS_S + (self.time() - START_S)
+        """Return the calling process's time in seconds since 1970."""
+        time_s = BEGINS_S + (self.time() - START_S)
+        if self.clock_errors_s and (process := current_process.get()) is not None:
+            return time_s + self.clock_errors_s.get(process.name, 0.0)
+        return time_s
 
     def wall_ns(self) -> int:
         """Return the simulated time in nanoseconds since 1970."""
