@@ -7,12 +7,15 @@ freshness responses (`freshness`).
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import structlog
 
-from consilium.consensus.freshness import Apart, clock_skew, corrected_time, median_range
+from consilium.consensus.freshness import CLOCK_WRONG_MS, Apart, clock_skew, corrected_time, median_range
 from consilium.ledger.validators import ValidatorSet
+
+ROUND_TRIP_MAX_MS: Final = 2 * CLOCK_WRONG_MS
+"""A reading can be wrong by half its round trip, so a slower one could make a correct clock look wrong."""
 
 _log = structlog.get_logger("consilium.clock")
 
@@ -62,8 +65,14 @@ class QuorumClock:
         return self._host_ms() - self._monotonic_ms()
 
     def record(self, validator_key: bytes, time_ms: int, requested_s: float) -> None:
-        """Record a validator's clock, assuming that it was read halfway through the round trip."""
-        read_ms = int((requested_s + self._monotonic_s()) * 500)
+        """Record a validator's clock, assuming that it was read halfway through the round trip.
+
+        A slow response is ignored. It arrives if this process was paused while it waited.
+        """
+        received_s = self._monotonic_s()
+        if (received_s - requested_s) * 1000 > ROUND_TRIP_MAX_MS:
+            return
+        read_ms = int((requested_s + received_s) * 500)
         self._readings[validator_key] = _Reading(time_ms - read_ms, self._test_ahead_ms())
 
     def recompute(
