@@ -17,6 +17,7 @@ from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from consilium.config.portal_address import addresses
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.testkit.simulation.declarations import NO_ERRORS, Violation
+from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.network import Institution
 
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
@@ -144,6 +145,7 @@ class Caller:
             method, url, headers=headers, allow_redirects=False, **options
         ) as response:
             reply = Reply(f"{method} {path}", response.status, response.headers, await response.read())
+        simulated_loop().trace(f"{reply.route} {reply.status}", reply.body)
         self._on_reply(reply)
         if reply.status == HTTPStatus.INTERNAL_SERVER_ERROR:
             raise Violation(NO_ERRORS, str(HttpRefusal(reply)))

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import hashlib
 import socket
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextvars import Context, ContextVar, copy_context
 from functools import partial
+from itertools import count
+from random import Random
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -21,6 +24,11 @@ BEGINS_S: Final = 1_894_006_800
 """Every simulation begins on Monday, 7 January 2030, at 09:00 UTC."""
 CANCEL_POLL: Final = Retry(first_s=0.001, max_s=0.1, within_s=60.0)
 LOCAL_HOSTS: Final = (HOST, "localhost")
+STRIDES_MAX: Final = 3
+STRIDE_REST_S: Final = 0.3
+"""The time that passes normally after each jump of `hurry`. It is enough for a transaction and its certification."""
+DELAYS_S: Final = (0.0,) * 30 + (0.001, 0.002, 0.003, 0.005, 0.008, 0.013, 0.02, 0.05, 0.1, 0.25)
+"""The delays of calls while actions overlap. During the longest ones, another action can begin and end."""
 
 current_process: ContextVar[Process | None] = ContextVar("simulated process", default=None)
 
@@ -83,6 +91,17 @@ def submit_inline(executor: object, work: Callable[..., Any], /, *args: Any, **k
     return future
 
 
+class _NumberedTask(asyncio.Task[Any]):
+    """A task whose place in a set does not depend on its address, because a task group cancels in that order."""
+
+    def __init__(self, number: int, coroutine: Any, **options: Any) -> None:
+        self._number = number
+        super().__init__(coroutine, **options)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
 class SimulatedLoop(VirtualTimeLoop):
     """A loop whose clients can reach only the listeners in `ports`."""
 
@@ -93,6 +112,30 @@ class SimulatedLoop(VirtualTimeLoop):
         self.clock_errors_s: dict[str, float] = {}
         """How far the wall clock of each process is ahead, by the process's name."""
         self._dialled: WeakKeyDictionary[socket.socket, MemoryTransport] = WeakKeyDictionary()
+        self._task_numbers = count()
+        self._selector.select = self._advance  # type: ignore[attr-defined]
+        self.delays: Random | None = None
+        """Chooses the delays of calls while actions overlap."""
+        self.jump_count = 0
+        self.trace_hash = hashlib.sha256()
+        """The hash of all messages so far, with their times."""
+
+    def _advance(self, timeout_s: float | None) -> tuple[()]:
+        """Replace the selector, because no real socket is open."""
+        if timeout_s is None:
+            raise RuntimeError("every simulated task waits, and no timer is set")
+        if timeout_s:
+            self._skip(timeout_s)
+        return ()
+
+    def trace(self, channel: object, message: bytes) -> None:
+        """Add a message to the trace by which two runs are compared."""
+        self.trace_hash.update(f"{self._now_s} {channel} ".encode() + message)
+
+    async def hesitate(self) -> None:
+        """Wait for a time that the seed chooses, if actions overlap."""
+        if self.delays and (delay_s := self.delays.choice(DELAYS_S)):
+            await asyncio.sleep(delay_s)
 
     def wall_s(self) -> float:
         """Return the calling process's time in seconds since 1970."""
@@ -107,10 +150,19 @@ class SimulatedLoop(VirtualTimeLoop):
 
     def jump(self, seconds: float) -> None:
         """Advance both clocks at once, as if every machine had been suspended. Each overdue timer fires once."""
+        self.jump_count += 1
         self._skip(seconds)
 
+    async def hurry(self, seconds: float) -> None:
+        """Let time pass in a few jumps, so that frequent background work runs only a few times."""
+        end_s = self.time() + seconds
+        for strides_left in range(min(STRIDES_MAX, int(seconds) - 1), 0, -1):
+            await asyncio.sleep(STRIDE_REST_S)
+            self.jump(max(0, (end_s - self.time()) / strides_left - STRIDE_REST_S))
+        await asyncio.sleep(end_s - self.time())
+
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        task = super().create_task(coro, **options)
+        task = _NumberedTask(next(self._task_numbers), coro, loop=self, **options)
         context = options.get("context")
         process = current_process.get() if context is None else context.get(current_process)
         if process is not None:
@@ -121,7 +173,15 @@ class SimulatedLoop(VirtualTimeLoop):
     def run_in_executor(  # type: ignore[override]
         self, executor: object, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        return asyncio.wrap_future(submit_inline(executor, func, *args), loop=self)
+        return self.wrap_future(submit_inline(executor, func, *args))
+
+    def wrap_future(self, finished_call: Future[Any], *, loop: object = None) -> asyncio.Future[Any]:
+        """Replace `asyncio.wrap_future`. Other tasks run before the caller gets the result, as with a real thread."""
+        if not finished_call.done():
+            return asyncio.futures.wrap_future(finished_call, loop=self)
+        future = self.create_future()
+        self.call_soon(_copy_outcome, finished_call, future)
+        return future
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> list[Any]:
         if host not in LOCAL_HOSTS:
@@ -167,6 +227,15 @@ class SimulatedLoop(VirtualTimeLoop):
         if (process := current_process.get()) is not None:
             process.transports[transport] = None
             transport.on_close = process.transports.pop
+
+
+def _copy_outcome(finished_call: Future[Any], future: asyncio.Future[Any]) -> None:
+    if future.cancelled() or finished_call.cancelled():
+        future.cancel()
+    elif (error := finished_call.exception()) is not None:
+        future.set_exception(error)
+    else:
+        future.set_result(finished_call.result())
 
 
 def simulated_loop() -> SimulatedLoop:

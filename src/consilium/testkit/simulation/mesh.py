@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final
 from consilium.ledger.errors import PeerFault, Refused
 from consilium.p2p.mesh import REFUSED_WEIGHT, Address, Lane, Mesh, PeerStatus
 from consilium.testkit.simulation import links
-from consilium.testkit.simulation.loop import Process, current_process
+from consilium.testkit.simulation.loop import Process, current_process, simulated_loop
 
 INBOX_MESSAGES_MAX: Final = 10_000
 WEATHER: Final = links.Weather(delay_min_ms=1, delay_max_ms=3)
@@ -47,6 +47,7 @@ class Switch:
     def send(self, source: int, target: int, lane: Lane, kind: int, body: bytes) -> None:
         """Send a message. Each packet on the link delivers the oldest message of its channel."""
         channel = (source, target, self._start_counts[source], self._start_counts[target], lane)
+        simulated_loop().trace(channel, body)
         self._in_flight[channel].append((kind, body))
         self.links.send(source, target, lane)
 
@@ -123,9 +124,11 @@ class MemoryMesh(Mesh):
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool:
         self._message(kind, body)
-        if (peer := self._connections().get(peer_key)) is not None:
-            self.switch.send(self.index, peer.index, lane, kind, body)
-        return peer is not None
+        for peer in self.switch.meshes.values():
+            if peer.key == peer_key and self.reaches(peer):
+                self.switch.send(self.index, peer.index, lane, kind, body)
+                return True
+        return False
 
     def broadcast(self, kind: int, body: bytes, lane: Lane) -> int:
         self._message(kind, body)

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import os
+import asyncio
 import random
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from functools import cache
-from itertools import count
 from typing import Any, Final
 from unittest.mock import patch
 
-from joserfc.jwk import RSAKey
+import aiohttp
 from nacl.pwhash import argon2id
 
 from consilium.client.rpc import RpcClient
@@ -21,6 +19,9 @@ from consilium.client.rpc.local_client import LocalClient
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.runtime.net.listener import PortListener
 from consilium.testkit.simulation.loop import SimulatedLoop, accept_connections, open_port, submit_inline
+from consilium.testkit.simulation.randomness import Replacement, seeded_randomness
+from consilium.testkit.simulation.rpc_calls import rpc_calls
+from consilium.testkit.simulation.shared_work import shared_work
 
 REPLACED: Final = {
     "Clocks": "Virtual time, which jumps between actions. All machines have the same time.",
@@ -44,31 +45,25 @@ SETTINGS: Final[dict[str, dict[str, Any]]] = {
 }
 
 _derive_key: Final = argon2id.kdf
-_generate_rsa_key: Final = RSAKey.generate_key
 
 
 def _derive_key_cheaply(size: int, passphrase: bytes, salt: bytes, **cost: int) -> bytes:
     return _derive_key(size, passphrase, salt, opslimit=LOCAL_COST.passes, memlimit=LOCAL_COST.memory_bytes)
 
 
-@cache
-def _rsa_key(number: int, bits: int, *, auto_kid: bool) -> RSAKey:
-    """Return a story's key with this number. The keys of one story differ, and the next story reuses them."""
-    return _generate_rsa_key(bits, auto_kid=auto_kid)
-
-
 @contextmanager
-def replaced(loop: SimulatedLoop, key_seed: str) -> Iterator[None]:
+def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = False) -> Iterator[None]:
     """Replace the parts of this process that have no argument or setting. Keys made meanwhile are predictable."""
-    random_bytes = random.Random(key_seed).randbytes
-    key_numbers = count()
-    replacements: list[tuple[object, str, object]] = [
+    replacements: list[Replacement] = [
+        *seeded_randomness(key_seed),
+        *rpc_calls(loop, uses_http=uses_http),
+        *shared_work(),
         (time, "time", loop.wall_s),
         (time, "time_ns", loop.wall_ns),
-        (os, "urandom", random_bytes),
-        (random, "_urandom", random_bytes),
+        *((time, name, loop.time) for name in ("monotonic", "perf_counter", "thread_time")),
+        (aiohttp.connector, "monotonic", loop.time),
         (argon2id, "kdf", _derive_key_cheaply),
-        (RSAKey, "generate_key", lambda bits, auto_kid: _rsa_key(next(key_numbers), bits, auto_kid=auto_kid)),
+        (asyncio, "wrap_future", loop.wrap_future),
         (ThreadPoolExecutor, "submit", submit_inline),
         (PortListener, "__init__", open_port),
         (PortListener, "run", accept_connections),

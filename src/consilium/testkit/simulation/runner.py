@@ -43,6 +43,8 @@ STRIDE_S: Final = 20
 """If a fault blocks a step for longer than `PATIENCE_S`, the clocks jump this far each second, until it times out."""
 STEP_TIMEOUT_S: Final = 900
 """The simulated time after which a step counts as hung. Jumps of the clock do not count."""
+HTTP_STORY_INTERVAL: Final = 10
+"""Every tenth seed sends all its RPC calls through the HTTP server."""
 MEMORY_FOLDER: Final = "/dev/shm"
 LOG_LINES_SHOWN: Final = 30
 
@@ -56,6 +58,7 @@ class Outcome:
         pairs: How often each action met each state of the network and of the people whom it names.
         refusals: The number of steps that a fault prevented.
         unfinished_checks: The checks that a missing precondition ended early.
+        trace: The hash of the peers' messages, the RPC calls and the gateways' responses, with their times.
         invariant: The name of the broken invariant, or an empty string.
         log: The processes' last warnings.
     """
@@ -69,6 +72,7 @@ class Outcome:
     unfinished_checks: set[str] = field(default_factory=set)
     simulated_s: float = 0.0
     real_s: float = 0.0
+    trace: str = ""
     invariant: str = ""
     detail: str = ""
     log: list[str] = field(default_factory=list)
@@ -109,7 +113,7 @@ def run_story(
     parent_folder = MEMORY_FOLDER if os.access(MEMORY_FOLDER, os.W_OK) else None
     with (
         tempfile.TemporaryDirectory(prefix="consilium-simulation-", dir=parent_folder) as folder,
-        replaced(loop, f"keys {seed} {attempt}"),
+        replaced(loop, f"keys {seed} {attempt}", uses_http=seed % HTTP_STORY_INTERVAL == 0),
         run.logs.capturing(),
         asyncio.Runner(loop_factory=lambda: loop) as runner,
     ):
@@ -151,6 +155,7 @@ class _Run:
                 await self._live(world, map(catalogue.action_of, steps))
             if self._violations:
                 outcome.invariant, outcome.detail = self._violations[0].invariant, self._violations[0].detail
+            outcome.trace = simulated_loop().trace_hash.hexdigest()
             outcome.log = list(self.logs.lines)[-LOG_LINES_SHOWN:]
             self._print_log()
 

@@ -55,7 +55,7 @@ class SetUp(Action, frozen=True):
 
     @classmethod
     def is_due(cls, world: World, rng: Random) -> bool:
-        return not cls.has_run(world) and not world.network.faults and len(world.members) == len(NAMES)
+        return not cls.has_run(world) and not world.network.faults and set(NAMES) <= set(world.members)
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:

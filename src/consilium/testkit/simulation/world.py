@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 import aiohttp
@@ -15,6 +15,7 @@ from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
+from consilium.testkit.simulation.backlog import Backlogs
 from consilium.testkit.simulation.callers import Caller, HttpRefusal
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Violation, require
 from consilium.testkit.simulation.markers import markers_in
@@ -23,8 +24,7 @@ from consilium.testkit.simulation.network import Institution, Network
 
 REFUSALS: Final = (Refused, HttpRefusal, aiohttp.ClientError, ConnectionError, TimeoutError)
 """The errors that a client may get while a fault is in effect."""
-DRAIN_POLL: Final = Retry(first_s=0.1, max_s=3.0, within_s=120.0)
-PENDING_WRITES: Final = "\nconsilium_pending_writes {:.1f}\n"
+DRAIN_POLL: Final = Retry(first_s=0.02, max_s=0.5, within_s=120.0)
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -56,6 +56,7 @@ class World:
         self.identities = {name: institution.identity for name, institution in network.institutions.items()}
         self.next_fault: tuple[float, Callable[[], Awaitable[None]]] | None = None
         self._http = http
+        self._backlogs = stack.enter_context(closing(Backlogs()))
         self._callers: dict[str, Caller] = {}
         self._states: dict[Callable[..., Any], Any] = {}
         self._acknowledged_changes: dict[Fact, Answer] = {}
@@ -214,10 +215,8 @@ class World:
     async def _backlog(self) -> str:
         """Describe the writes that a gateway has acknowledged but not recorded. During a fault, they may wait."""
         for member in self.network.members:
-            if member.has_gateway and not self.network.faults:
-                async with self._http.get(f"{member.gateway_url}/metrics") as response:
-                    if PENDING_WRITES.format(member.batched_entry_count()) not in await response.text():
-                        return f"{member.name}'s gateway has writes that do not reach the ledger"
+            if member.has_gateway and not self.network.faults and self._backlogs.has_writes(member):
+                return f"{member.name}'s gateway has writes that do not reach the ledger"
         return ""
 
     @asynccontextmanager

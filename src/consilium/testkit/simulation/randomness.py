@@ -1,0 +1,107 @@
+"""Make Python, libsodium and OpenSSL draw from a seed. Every key that is made meanwhile is predictable."""
+
+from __future__ import annotations
+
+import math
+import os
+import random
+from collections.abc import Callable
+from functools import cache, partial
+from itertools import count
+from typing import Any, Final
+
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from joserfc._rfc7518 import ec_key, jws_algs, rsa_key
+from nacl import bindings
+
+from consilium.client.crypto import boxes, hybrid
+
+RSA_EXPONENT: Final = 65_537
+_SMALL_FACTORS: Final = math.factorial(2_000)
+
+Replacement = tuple[object, str, object]
+"""An object, the name of one of its attributes, and the attribute's value during a simulation."""
+
+
+def seeded_randomness(seed: str) -> list[Replacement]:
+    """Return the replacements for every source of randomness that the product uses."""
+    random_bytes, key_numbers = random.Random(seed).randbytes, count(1)
+    suite = _SeededSuite(hybrid._suite(), random_bytes)
+
+    def box_key_pair() -> tuple[bytes, bytes]:
+        return bindings.crypto_box_seed_keypair(random_bytes(bindings.crypto_box_SEEDBYTES))
+
+    def seal(message: bytes, recipient: bytes) -> bytes:
+        return boxes.seal_from(boxes.new_box_key(), recipient, message)
+
+    def start_stream(state: Any, key: bytes) -> bytes:
+        header = random_bytes(bindings.crypto_secretstream_xchacha20poly1305_HEADERBYTES)
+        bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
+        return header
+
+    def curve_key(curve: ec.EllipticCurve, backend: object = None) -> ec.EllipticCurvePrivateKey:
+        return ec.derive_private_key(int.from_bytes(random_bytes(curve.key_size // 8 - 1)), curve)
+
+    return [
+        (os, "urandom", random_bytes),
+        (random, "_urandom", random_bytes),
+        (bindings, "crypto_box_keypair", box_key_pair),
+        (bindings, "crypto_box_seal", seal),
+        (bindings, "crypto_secretstream_xchacha20poly1305_init_push", start_stream),
+        (ChaCha20Poly1305, "generate_key", partial(random_bytes, boxes.CIPHER_KEY_BYTES)),
+        (hybrid, "_suite", lambda: suite),
+        (ec, "generate_private_key", curve_key),
+        (ec_key, "generate_private_key", curve_key),
+        (jws_algs, "ECDSA", partial(ec.ECDSA, deterministic_signing=True)),
+        (rsa_key, "generate_private_key", lambda key_size, **_: _rsa_key(next(key_numbers), key_size)),
+    ]
+
+
+class _SeededSuite:
+    """HPKE, whose randomness OpenSSL does not let anybody choose.
+
+    The real ciphertext stays here, and seeded bytes of the same length travel in its place.
+    """
+
+    def __init__(self, suite: Any, random_bytes: Callable[[int], bytes]) -> None:
+        self._suite = suite
+        self._random_bytes = random_bytes
+        self._ciphertexts: dict[bytes, bytes] = {}
+
+    def encrypt(self, message: bytes, recipient: object, purpose: bytes) -> bytes:
+        ciphertext = self._suite.encrypt(message, recipient, purpose)
+        substitute = self._random_bytes(len(ciphertext))
+        self._ciphertexts[substitute] = ciphertext
+        return substitute
+
+    def decrypt(self, substitute: bytes, key: object, purpose: bytes) -> Any:
+        return self._suite.decrypt(self._ciphertexts.get(bytes(substitute), substitute), key, purpose)
+
+
+@cache
+def _prime(number: int, bits: int) -> int:
+    """Return the probable prime with this number."""
+    start = random.Random(f"prime {number}").getrandbits(bits) | 3 << bits - 2 | 1
+    return next(
+        candidate
+        for candidate in count(start, 2)
+        if math.gcd(candidate, _SMALL_FACTORS) == 1
+        and candidate % RSA_EXPONENT != 1
+        and pow(2, candidate - 1, candidate) == 1
+    )
+
+
+@cache
+def _rsa_key(number: int, bits: int) -> rsa.RSAPrivateKey:
+    """Return a story's key with this number. The keys of one story differ, and the next story reuses them."""
+    primes = _prime(0, bits // 2), _prime(number, bits // 2)
+    exponent = rsa.rsa_recover_private_exponent(RSA_EXPONENT, *primes)
+    return rsa.RSAPrivateNumbers(
+        *primes,
+        exponent,
+        rsa.rsa_crt_dmp1(exponent, primes[0]),
+        rsa.rsa_crt_dmq1(exponent, primes[1]),
+        rsa.rsa_crt_iqmp(*primes),
+        rsa.RSAPublicNumbers(RSA_EXPONENT, math.prod(primes)),
+    ).private_key()
