@@ -11,19 +11,22 @@ import json
 from collections.abc import Coroutine, Sequence
 from concurrent.futures import Future
 from contextvars import copy_context
-from functools import cache
+from functools import cache, lru_cache
 from importlib import import_module
 from queue import Queue
 from threading import Thread
 from typing import Any, Final
 from unittest.mock import patch
 
-from typer.testing import CliRunner
+import typer.testing
+from typer.main import get_command
 
 from consilium.ledger.errors import Refused
 
 TURN_TIMEOUT_S: Final = 600.0
 """The real time for which the thread and the loop wait for each other."""
+
+_build_command: Final = cache(get_command)
 
 
 @cache
@@ -33,7 +36,20 @@ def _program() -> Any:
 
 
 async def run_command(words: Sequence[str]) -> Any:
-    """Run a command with `--json`, and return its output. Raises the command's Refused error."""
+    """Run a command with `--json`, and return its output. Raises the command's Refused error.
+
+    Commands run one at a time, because each replaces `asyncio.run` and the standard streams.
+    """
+    async with _lock_of(asyncio.get_running_loop()):
+        return await _run_alone(words)
+
+
+@lru_cache(maxsize=1)
+def _lock_of(loop: asyncio.AbstractEventLoop) -> asyncio.Lock:
+    return asyncio.Lock()
+
+
+async def _run_alone(words: Sequence[str]) -> Any:
     turns: Queue[Any] = Queue(1)
 
     def run_on_loop(coroutine: Coroutine[Any, Any, Any], **options: Any) -> Any:
@@ -43,11 +59,14 @@ async def run_command(words: Sequence[str]) -> Any:
 
     def invoke() -> None:
         try:
-            turns.put(CliRunner().invoke(_program(), [*words, "--json"]))
+            turns.put(typer.testing.CliRunner().invoke(_program(), [*words, "--json"]))
         except BaseException as error:  # noqa: BLE001 - the loop raises it
             turns.put(error)
 
-    with patch.object(asyncio, "run", run_on_loop):
+    with (
+        patch.object(asyncio, "run", run_on_loop),
+        patch.object(typer.testing, "_get_command", _build_command),
+    ):
         Thread(target=invoke, name="command", daemon=True).start()
         while isinstance(turn := turns.get(timeout=TURN_TIMEOUT_S), tuple):
             coroutine, context, outcome = turn

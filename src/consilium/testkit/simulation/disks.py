@@ -5,15 +5,55 @@ The node's folder has the data while the node is stopped, so that the commands f
 
 from __future__ import annotations
 
+import errno
+import os
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
 from random import Random
 
 from consilium.config.loader import Config
 from consilium.node.stores.backup import tip_of
 from consilium.node.stores.disk import Stores, open_stores
-from consilium.storage.kv import KeyValue, MemoryKV
+from consilium.runtime import disk_errors
+from consilium.storage.kv import KeyValue, MemoryKV, Write
 from consilium.storage.promise import MemoryVoteLog, Promises
 from consilium.testkit.simulation.loop import is_killed
+
+
+class Space:
+    """The free space of a disk, as the number of writes that still succeed, or None if there is no limit."""
+
+    def __init__(self) -> None:
+        self.remaining_writes: int | None = None
+
+    def take(self) -> bool:
+        """Count a write, and return whether it fits."""
+        if self.remaining_writes is None:
+            return True
+        self.remaining_writes -= 1
+        return self.remaining_writes >= 0
+
+
+class _Store(MemoryKV):
+    def __init__(self, values: dict[bytes, bytes], require_space: Callable[[], None]) -> None:
+        super().__init__(values)
+        self._require_space = require_space
+
+    def write(self, writes: Sequence[Write], *, sync: bool) -> None:
+        self._require_space()
+        super().write(writes, sync=sync)
+
+
+class _VoteLog(MemoryVoteLog):
+    def __init__(self, require_space: Callable[[], None]) -> None:
+        super().__init__()
+        self._require_space = require_space
+
+    def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
+        self._require_space()
+        super().save(votes, named)
 
 
 class Disk:
@@ -21,6 +61,9 @@ class Disk:
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
+        self.space = Space()
+        self.has_failed = False
+        """Whether a write of the node's latest run has failed. Its later writes then fail too, as LevelDB's do."""
         self.stores: dict[str, MemoryKV] = {}
         """The chain, the vault and the shares of the node's latest run."""
 
@@ -32,13 +75,19 @@ class Disk:
     def open(self, config: Config, owner: bytes, stack: ExitStack) -> Stores:
         """Load the stores from the node's folder. Closing `stack` writes them back."""
         files = open_stores(config, owner, stack)
+        self.has_failed, require_space = False, partial(self._require_space, config.data_dir)
         for name, store in (("chain", files.chain), ("vault", files.vault), ("shares", files.shares)):
-            self.stores[name] = MemoryKV(dict(store.iterate(b"")))
+            self.stores[name] = _Store(dict(store.iterate(b"")), require_space)
             stack.callback(self._write_back, self.stores[name], store)
-        vote_log, saved_votes = MemoryVoteLog(), files.promises.load()
+        vote_log, saved_votes = _VoteLog(require_space), files.promises.load()
         vote_log.votes, vote_log.proposals = saved_votes.votes, dict(saved_votes.proposals)
         stack.callback(_write_votes, vote_log, files.promises)
         return Stores(self.stores["chain"], vote_log, self.stores["vault"], self.stores["shares"])
+
+    def _require_space(self, folder: Path) -> None:
+        if self.has_failed or not self.space.take():
+            self.has_failed = True
+            raise disk_errors.failed(folder, "writing", OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
 
     def _write_back(self, memory: MemoryKV, store: KeyValue) -> None:
         if is_killed():

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
+import json
 import traceback
-from collections.abc import Callable, Coroutine, Iterable
-from contextlib import AsyncExitStack, closing, suppress
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -23,12 +23,11 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config
 from consilium.config.reload import ENDPOINT, ConfigReloader
 from consilium.config.simulated_clock import reach
+from consilium.contracts.kernel.switches import POWERS_VERSION_MIN
 from consilium.contracts.registry import SHARED
-from consilium.database import layout
-from consilium.database.chart_entries import WAITING
 from consilium.gateway.app.endpoint_process import run_endpoint
 from consilium.gateway.app.sidecar import SidecarConfig
-from consilium.ledger.errors import Refused
+from consilium.ledger.errors import Refused, StoreFailed
 from consilium.node.app.wiring import run_node
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.clock import wall_ms
@@ -36,7 +35,7 @@ from consilium.runtime.retry import Retry
 from consilium.testkit.cluster.folder import NodeFolder, cluster_genesis, create_cluster
 from consilium.testkit.simulation.commands import run_command
 from consilium.testkit.simulation.declarations import DRAINED, Violation
-from consilium.testkit.simulation.disks import Disk
+from consilium.testkit.simulation.disks import Disk, Space
 from consilium.testkit.simulation.loop import Process, simulated_loop
 from consilium.testkit.simulation.mesh import Switch
 from consilium.testkit.simulation.replacements import SETTINGS
@@ -44,6 +43,8 @@ from consilium.testkit.simulation.transport import HOST
 
 NAMES: Final = ("North", "South", "East", "West")
 """The institutions in the order of their nodes. East and West issue credentials, and West is the authority."""
+NEWCOMER: Final = "Central"
+"""The institution that may join later."""
 NEWEST_PROTOCOL: Final = max(SHARED)
 FIRST_PORT: Final = 7_000
 GATEWAY_PORT: Final = 8_000
@@ -55,6 +56,8 @@ HEALTH_POLL: Final = Retry(first_s=0.1, max_s=2.0, within_s=300.0)
 FAULT_PAUSE_S: Final = 0.2
 CATCH_UP_S: Final = 1.5
 """A node that has started serves no records until its peers have announced their heights, once a second."""
+RELOAD_S: Final = 5
+"""The time in which nodes and gateways notice a new wallet, or a change of the validators."""
 JUMP_TIMEOUT_S: Final = 300.0
 
 
@@ -73,10 +76,11 @@ class Institution:
     def __init__(self, network: Network, folder: NodeFolder, rng: Random) -> None:
         self._network = network
         self._node_folder = folder
-        self.index, self.name, self.folder = folder.index, NAMES[folder.index], folder.path
+        self.index, self.name, self.folder = folder.index, (*NAMES, NEWCOMER)[folder.index], folder.path
         self.wallet = folder.institution()
         self.identity = self.wallet.identity
         self.disk = Disk(rng)
+        self.database_space = Space()
         self.node: Process | None = None
         self.gateway: Process | None = None
         self.has_left = False
@@ -103,6 +107,13 @@ class Institution:
         """Whether the gateway is running."""
         return self.gateway is not None and self.gateway.is_running
 
+    @property
+    def has_full_disk(self) -> bool:
+        """Whether the disk of the node or of the database is full or about to fill up."""
+        return (
+            self.disk.space.remaining_writes is not None or self.database_space.remaining_writes is not None
+        )
+
     def config(self) -> Config:
         """Load the configuration from the institution's folder."""
         return self._node_folder.config()
@@ -111,15 +122,6 @@ class Institution:
         """Change settings such as `gateway.deny_unassigned`. A process reads them when it starts."""
         change_config(self.folder / CONFIG_FILE, changes, {})
 
-    def batched_entry_count(self) -> int:
-        """Return the number of filed chart entries that wait for a later batch."""
-        uri = f"file:{self.folder / layout.FOLDER / layout.DATA_FILE}?mode=ro"
-        with suppress(sqlite3.OperationalError), closing(sqlite3.connect(uri, uri=True)) as connection:
-            return int(
-                connection.execute(f"SELECT count(*) FROM {WAITING.name} WHERE is_batched").fetchone()[0]
-            )
-        return 0
-
     def reload_wallet(self) -> None:
         """Open the institution's wallet again after a command has changed it."""
         self.wallet = self._node_folder.institution()
@@ -127,6 +129,12 @@ class Institution:
     async def command(self, *words: str) -> Any:
         """Run `consilium WORDS --node FOLDER --json`, and return its output."""
         return await run_command([*words, "--node", str(self.folder)])
+
+    async def connect(self, stack: AsyncExitStack) -> None:
+        """Open the RPC clients. Closing `stack` closes them, and ends the processes."""
+        await stack.enter_async_context(self.rpc)
+        await stack.enter_async_context(self.public_rpc)
+        stack.push_async_callback(self.kill)
 
     async def start_node(self) -> None:
         """Start the node, and wait until it listens."""
@@ -169,6 +177,9 @@ class Institution:
 
     def _report_exit(self, process: Process, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None and not process.is_killed:
+            code = error.code if isinstance(error, Refused | StoreFailed) else ""
+            if code == "store.full" and self.disk.has_failed:
+                return
             self._network.on_error(f"{process.name} exited:\n{''.join(traceback.format_exception(error))}")
 
     @staticmethod
@@ -188,7 +199,7 @@ class Network:
         self.folder = folder
         self.on_error = on_error
         ports = range(FIRST_PORT, FIRST_PORT + 2 * len(NAMES))
-        self.is_on_old_protocol = protocol < NEWEST_PROTOCOL
+        self.protocol = protocol
         self.is_healing = self.has_starting_node = False
         self.isolated_member = ""
         """The only member that is cut off, if every record had its copies when that happened."""
@@ -199,8 +210,13 @@ class Network:
                 folder / "cluster", len(NAMES), settings=SETTINGS, ports=ports, names=NAMES
             )
         self.genesis = cluster_genesis(folder / "cluster")
-        self.switch = Switch(len(NAMES), rng, on_error)
+        self.switch = Switch(len(NAMES) + 1, rng, on_error)
         self.institutions = {NAMES[node.index]: Institution(self, node, rng) for node in nodes}
+
+    @property
+    def is_on_old_protocol(self) -> bool:
+        """Whether the protocol still lacks offline keys, operators and the limits on one member's powers."""
+        return self.protocol < POWERS_VERSION_MIN
 
     @property
     def members(self) -> list[Institution]:
@@ -212,6 +228,7 @@ class Network:
         """The kinds of fault that are in effect."""
         conditions = {
             "partition": bool(self.switch.links.cut),
+            "full disk": any(member.has_full_disk for member in self.members),
             "node starting": self.has_starting_node,
             "node down": not all(member.has_node for member in self.members),
             "gateway down": any(member.gateway and not member.has_gateway for member in self.members),
@@ -225,24 +242,45 @@ class Network:
     async def start(self, stack: AsyncExitStack) -> None:
         """Start the nodes. Closing `stack` ends every process."""
         for institution in self.members:
-            await stack.enter_async_context(institution.rpc)
-            await stack.enter_async_context(institution.public_rpc)
-            stack.push_async_callback(institution.kill)
+            await institution.connect(stack)
         await self.heal()
+
+    async def add_newcomer(self, folder: Path, stack: AsyncExitStack) -> Institution:
+        """Make the node in a folder the fifth member. `heal` starts it."""
+        newcomer = Institution(self, NodeFolder(len(NAMES), folder), self.switch.rng)
+        for section, settings in SETTINGS.items():
+            newcomer.configure({f"{section}.{key}": json.dumps(value) for key, value in settings.items()})
+        self.institutions[NEWCOMER] = newcomer
+        await newcomer.connect(stack)
+        return newcomer
+
+    @contextmanager
+    def expecting_progress(self) -> Iterator[None]:
+        """Keep the runner from skipping time, which it does if a step waits during a fault."""
+        self.is_healing = True
+        try:
+            yield
+        finally:
+            self.is_healing = False
 
     def partition(self, isolated: Iterable[Institution]) -> None:
         """Cut the links between some nodes and all others. Clients still reach every node."""
         self.isolated_member = ""
         indexes = {institution.index for institution in isolated}
         for inside in indexes:
-            for outside in set(range(len(NAMES))) - indexes:
+            for outside in set(range(len(self.institutions))) - indexes:
                 self.switch.links.change_link(inside, outside, 1)
                 self.switch.links.change_link(outside, inside, 1)
 
     async def heal(self) -> None:
-        """Restore all links, start all stopped processes, and wait until every node is healthy."""
+        """Restore all links, free all disks, start all stopped processes, and wait until every node is healthy."""
         self.is_healing, self.isolated_member = True, ""
         self.switch.links.cut.clear()
+        for member in self.members:
+            member.disk.space.remaining_writes = member.database_space.remaining_writes = None
+        for member in self.members:
+            if member.node is not None and (member.disk.has_failed or not member.has_node):
+                await member.node.stop()
         stopped_members = [member for member in self.members if not member.has_node]
         await asyncio.gather(*(member.start_node() for member in stopped_members))
         if stopped_members or self.has_starting_node:
@@ -265,8 +303,8 @@ class Network:
             )
 
     async def pause(self, seconds: float) -> None:
-        """Let the processes' background work run for a while. Every simulated second costs processor time."""
-        await asyncio.sleep(seconds)
+        """Let the processes' background work run for a while."""
+        await simulated_loop().hurry(seconds)
 
     async def jump(self, seconds: float) -> None:
         """Advance the clocks. If no fault is in effect, wait until every node has a block with the new time."""

@@ -21,7 +21,7 @@ from consilium.ledger.receipt_format import StateStatement
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.stores.receipts import sealing_of
 from consilium.testkit.contracts import DORA, SOUTH, WEST, ContractHarness, actor, some
-from consilium.testkit.simulation.actions import hardening
+from consilium.testkit.simulation import approvals
 from consilium.testkit.simulation.actions.consents import ConsentIds
 from consilium.testkit.simulation.actions.disclosures import MARGIN_MS
 from consilium.testkit.simulation.actions.people import DAY_MS
@@ -121,7 +121,7 @@ class Recognise(Procedure, frozen=True):
             try:
                 tally = await sdk.federation.recognise(member.session, description)
             except ApprovalNeeded:
-                result = (await hardening.approve(world, member)).leaf.results[-1]
+                result = (await approvals.approve(world, member)).leaf.results[-1]
                 tally = codec.decode(result, contract.LinkTally, len(result))
             if tally.is_decided:
                 if 3 * vote_count <= 2 * len(world.members):

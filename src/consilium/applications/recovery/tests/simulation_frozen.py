@@ -7,9 +7,11 @@ from consilium.contracts.records import records
 from consilium.testkit.simulation.actions.charts import read_with_key
 from consilium.testkit.simulation.actions.inputs import admit_patient
 from consilium.testkit.simulation.actions.managed import expect_refusal
-from consilium.testkit.simulation.actions.operations import RELOAD_S, approve_proposal, finish_repair
 from consilium.testkit.simulation.actions.people import DAY_MS
+from consilium.testkit.simulation.approvals import approve_proposal
+from consilium.testkit.simulation.backups import finish_repair
 from consilium.testkit.simulation.declarations import Action, require
+from consilium.testkit.simulation.network import RELOAD_S
 
 FREQUENCY = 0
 """Only a saved story has this action, because the model of the other groups assumes a handover."""

@@ -75,7 +75,7 @@ class Open(SetUp, frozen=True):
     async def prepare(self, world):
         await employ(world, CLINIC, "internist", "clinician", "prescription.prescriber")
         bank, clinics = world.institution(ISSUER).session, [world.identity(CLINIC)]
-        currency = await hooks.ISSUE.provider()(bank, "DKK", 1_000 * REWARD)
+        currency = await hooks.ISSUE.provider()(bank, "CZK", 1_000 * REWARD)
         rules = contract.Open(
             name=NAME,
             currency=currency.id,

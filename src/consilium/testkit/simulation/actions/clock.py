@@ -5,7 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import Final, Self
 
-from consilium.testkit.simulation.declarations import Action
+from consilium.testkit.simulation.declarations import Action, require
+from consilium.testkit.simulation.safes import KEY_AGE_MAX_MS, oldest_key_age_ms
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 1
@@ -24,6 +25,9 @@ class PassTime(Action, frozen=True):
         return cls(rng.choice(HOURS))
 
     async def run(self, world: World) -> None:
+        # The members cannot renew their online keys during a fault, and must not let them expire.
+        key_age_ms = oldest_key_age_ms(world)
+        require(key_age_ms is None or key_age_ms + self.hours * 3_600_000 <= KEY_AGE_MAX_MS)
         await world.network.jump(self.hours * 3_600)
 
     def sentence(self) -> str:

@@ -85,6 +85,7 @@ class Bounce(Action, frozen=True):
 
     async def run(self, world: World) -> None:
         institution = world.institution(self.member)
+        require(not institution.has_full_disk)
         await _crash(institution, "node")
         world.network.has_starting_node = True
         await institution.start_node()

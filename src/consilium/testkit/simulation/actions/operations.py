@@ -2,70 +2,30 @@
 
 from __future__ import annotations
 
-import shutil
-from pathlib import Path
+from functools import partial
 from random import Random
 from typing import Final, Self
 
 from consilium.testkit.simulation.actions.filing import wait_for_batches
+from consilium.testkit.simulation.approvals import approve_proposal, resume_after_approvals
+from consilium.testkit.simulation.backups import (
+    Backups as Backups,
+    back_up as back_up,
+    finish_repair,
+    recovery_key as recovery_key,
+    renew_backups,
+    replace_machines,
+)
 from consilium.testkit.simulation.commands import run_command
 from consilium.testkit.simulation.declarations import Action, pick, require
-from consilium.testkit.simulation.network import NAMES, Institution
+from consilium.testkit.simulation.network import NAMES, RELOAD_S, Institution
+from consilium.testkit.simulation.safes import Safes
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.5
-REPAIR_TIMEOUT: Final = ("--timeout", "600")
-SHIPPING_S: Final = 0.6
-"""A restore may lose the last changes, because the node ships its journal about four times a second."""
 RESTORE_CHANCE: Final = 0.25
-RELOAD_S: Final = 5
-"""The time in which nodes and gateways notice a new wallet, or a change of the validators."""
 LEAVERS: Final = ("South", "East")
 SUCCESSOR: Final = "North"
-
-
-class Backups(dict[str, int]):
-    """The time of each institution's latest backup."""
-
-
-def backup_target(world: World, institution: Institution) -> Path:
-    """Return the folder with an institution's backups."""
-    return world.network.folder / "backups" / institution.name
-
-
-def recovery_key(world: World, institution: Institution) -> Path:
-    """Return the file with the key that decrypts an institution's backups."""
-    return world.network.folder / f"{institution.name}.recovery.key"
-
-
-async def back_up(world: World, institution: Institution) -> None:
-    """Take and verify a backup. The first one also chooses the target."""
-    folder, key_file = str(institution.folder), recovery_key(world, institution)
-    if not key_file.exists():
-        target = str(backup_target(world, institution))
-        await run_command(["backup", "init", folder, "--to", target, "--recovery-key", str(key_file)])
-    await run_command(["backup", "create", folder, "--verify"])
-    world.state(Backups)[institution.name] = world.model.now_ms()
-
-
-async def _renew_backups(world: World, institutions: list[Institution]) -> None:
-    for institution in institutions:
-        if institution.name in world.state(Backups):
-            await back_up(world, institution)
-
-
-async def finish_repair(world: World) -> None:
-    """Wait until every member has its copies and key shares."""
-    for member in world.network.members:
-        await run_command(["node", "wait-repaired", str(member.folder), *REPAIR_TIMEOUT])
-
-
-async def approve_proposal(world: World, proposal: str, voters: list[Institution]) -> None:
-    """Let members approve a proposal until it is accepted."""
-    for voter in voters:
-        await world.settle()
-        if (await voter.command("governance", "vote", proposal))["outcome"] != "open":
-            return
 
 
 class _Procedure(Action, frozen=True):
@@ -109,16 +69,12 @@ class BackUp(Action, frozen=True):
 
 def _restorable_members(world: World) -> list[str]:
     # A restored validator has no vote log, so the others must be a quorum without it.
-    return list(world.state(Backups)) if len(world.members) == len(NAMES) else []
+    members = world.members
+    return [name for name in world.state(Backups) if name in members] if len(members) >= len(NAMES) else []
 
 
 async def _restore(world: World, institution: Institution) -> None:
-    await world.network.pause(SHIPPING_S)
-    await institution.kill()
-    shutil.rmtree(institution.folder)
-    folder, target = str(institution.folder), str(backup_target(world, institution))
-    key_file = str(recovery_key(world, institution))
-    await run_command(["backup", "restore", folder, "--from", target, "--recovery-key", key_file])
+    await replace_machines(world, [institution])
     await world.network.heal()
     await finish_repair(world)
     await back_up(world, institution)
@@ -177,14 +133,18 @@ class ReplaceNodeKey(_Procedure, frozen=True):
     weight = 0.3
 
     async def perform(self, world: World, institution: Institution) -> None:
-        await run_command(["node", "new-key", str(institution.folder)])
+        command = partial(run_command, ["node", "new-key", str(institution.folder)])
+        await resume_after_approvals(world, institution, command)
         await world.network.settle()
-        await _renew_backups(world, [institution])
+        await renew_backups(world, [institution])
 
 
 async def _replace_wallet_keys(world: World, institution: Institution) -> None:
-    await institution.command("keys", "replace")
-    institution.reload_wallet()
+    if safe := world.state(Safes).get(institution.name):
+        await safe.change_keys("request", "--encryption")
+    else:
+        await institution.command("keys", "replace")
+        institution.reload_wallet()
     await world.network.pause(RELOAD_S)
 
 
@@ -196,7 +156,7 @@ class ReplaceWalletKeys(_Procedure, frozen=True):
     async def perform(self, world: World, institution: Institution) -> None:
         await _replace_wallet_keys(world, institution)
         await finish_repair(world)
-        await _renew_backups(world, world.network.members)
+        await renew_backups(world, world.network.members)
         world.network.events.add("after a key renewal")
 
 
@@ -207,14 +167,15 @@ class RenewPatientKeys(_Procedure, frozen=True):
 
     async def perform(self, world: World, institution: Institution) -> None:
         await _replace_wallet_keys(world, institution)
-        if proposal := (await institution.command("keys", "renew-patients", "--yes")).get("proposal"):
+        renew = partial(institution.command, "keys", "renew-patients", "--yes")
+        if proposal := (await resume_after_approvals(world, institution, renew)).get("proposal"):
             await approve_proposal(
                 world, proposal, [member for member in world.network.members if member is not institution]
             )
             await world.settle()
-            await institution.command("keys", "renew-patients", "--yes")
+            await renew()
         await finish_repair(world)
-        await _renew_backups(world, world.network.members)
+        await renew_backups(world, world.network.members)
         world.network.events.add("after a key renewal")
 
 
@@ -225,19 +186,22 @@ class Leave(_Procedure, frozen=True):
 
     @classmethod
     def candidates(cls, world: World) -> list[str]:
-        return list(LEAVERS) if len(world.members) == len(NAMES) else []
+        return list(LEAVERS) if len(world.members) == len(world.network.institutions) else []
 
     async def perform(self, world: World, institution: Institution) -> None:
         await wait_for_batches(world)
         successor, handover = world.institution(SUCCESSOR), str(world.network.folder / "handover")
         voters = [member for member in world.network.members if member is not institution]
-        leave = ("network", "leave", "--to", successor.identity.hex(), "--out", handover, "--yes")
-        if proposal := (await institution.command(*leave, "--no-wait")).get("proposal"):
+        options = ("--to", successor.identity.hex(), "--out", handover, "--yes")
+        leave = partial(institution.command, "network", "leave", *options)
+        if proposal := (await resume_after_approvals(world, institution, partial(leave, "--no-wait"))).get(
+            "proposal"
+        ):
             await approve_proposal(world, proposal, voters)
             await world.settle()
             leaver = institution.identity.hex()
             await successor.command("keys", "renew-patients", "--of", leaver, "--handover", handover, "--yes")
-        removal = (await institution.command(*leave))["removal"]
+        removal = (await resume_after_approvals(world, institution, leave))["removal"]
         await finish_repair(world)
         await approve_proposal(world, removal, voters)
         await world.network.pause(RELOAD_S)
