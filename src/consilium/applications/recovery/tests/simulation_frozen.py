@@ -39,9 +39,9 @@ class RecoverFrozenAccount(Action, frozen=True):
         first, second, third = [member for member in world.network.members if member is not hospital]
         removal = ballot.RemoveValidator(bytes.fromhex((await hospital.rpc.status())["node_id"]))
         proposal, _ = await sdk.governance.propose(first.session, removal)
+        hospital.has_left = True
         await approve_proposal(world, proposal.hex(), [second, third])
         await world.network.pause(RELOAD_S)
-        hospital.has_left = True
         await hospital.stop()
         await finish_repair(world)
 

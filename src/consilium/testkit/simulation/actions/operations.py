@@ -203,9 +203,9 @@ class Leave(_Procedure, frozen=True):
             await successor.command("keys", "renew-patients", "--of", leaver, "--handover", handover, "--yes")
         removal = (await resume_after_approvals(world, institution, leave))["removal"]
         await finish_repair(world)
+        institution.has_left = True  # The node stops following the chain with the last vote.
         await approve_proposal(world, removal, voters)
         await world.network.pause(RELOAD_S)
-        institution.has_left = True
         await institution.stop()
         await finish_repair(world)
         world.network.events.add("after a member left")
