@@ -14,7 +14,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
-from itertools import count, islice, takewhile
+from itertools import combinations, count, islice, takewhile
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +33,7 @@ from scripts.tooling import ROOT
 
 STORIES = ROOT / "tests" / "simulation" / "stories"
 DAY_S = 86_400
+JSON_ONLY = ("pairs", "feature_pairs", "overlaps", "traces", "failed")
 
 
 def parse(words: Sequence[str]) -> argparse.Namespace:
@@ -58,8 +59,10 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
 
 def run_seed(seed: int, arguments: argparse.Namespace) -> tuple[Outcome, Failure | None]:
     """Run one seed's story, and investigate it if it fails."""
+    started_s = time.process_time()
     outcome = run_story(seed, arguments.steps, groups=arguments.only, is_verbose=arguments.verbose)
     gc.collect()
+    outcome.cpu_s = time.process_time() - started_s
     return outcome, investigate(outcome, arguments.shrink) if outcome.invariant and arguments.shrink else None
 
 
@@ -104,23 +107,44 @@ def print_failure(outcome: Outcome, failure: Failure | None, arguments: argparse
     )
 
 
+def feature_report(outcomes: list[Outcome]) -> dict[str, Any]:
+    """Count the stories in which each pair of groups met, which means that an action of each one succeeded."""
+    groups = sorted({action.partition(".")[0] for action in load_catalogue().actions})
+    story_counts = dict.fromkeys(combinations(groups, 2), 0)
+    for outcome in outcomes:
+        for pair in combinations(sorted({action.partition(".")[0] for action, _ in outcome.pairs}), 2):
+            story_counts[pair] += 1
+    overlaps = sum((outcome.overlaps for outcome in outcomes), Counter())
+    return {
+        "feature_pairs_met": f"{sum(map(bool, story_counts.values()))} of {len(story_counts)}",
+        "feature_pairs": {" + ".join(pair): story_count for pair, story_count in story_counts.items()},
+        "overlapping_pairs": len(overlaps),
+        "overlaps": {" + ".join(pair): overlaps[pair] for pair in sorted(overlaps)},
+    }
+
+
 def report_of(outcomes: list[Outcome], failures: list[Outcome], seconds: float) -> dict[str, Any]:
     """Return the totals. `pairs` lists, for each action, how often it succeeded in each state."""
-    action_count = sum(len(outcome.steps) for outcome in outcomes)
+    action_count = sum(len(outcome.steps) - outcome.skipped_count for outcome in outcomes)
     pairs: dict[str, dict[str, int]] = defaultdict(dict)
     for (action, state), pair_count in sorted(
         sum((outcome.pairs for outcome in outcomes), Counter()).items()
     ):
         pairs[action][state] = pair_count
+    cpu_s = sum(outcome.cpu_s for outcome in outcomes) or seconds
     return {
         "seeds": len(outcomes),
         "actions": action_count,
         "violations": len(failures),
         "actions_per_second": round(action_count / seconds, 1),
+        "cpu_seconds": round(cpu_s, 1),
+        "actions_per_cpu_second": round(action_count / cpu_s, 1),
         "simulated_days": round(sum(outcome.simulated_s for outcome in outcomes) / DAY_S),
         "prevented_by_faults": sum(outcome.refusals for outcome in outcomes),
         "pairs_reached": sum(map(len, pairs.values())),
         "pairs": dict(pairs),
+        **feature_report(outcomes),
+        "traces": {outcome.seed: outcome.trace for outcome in outcomes},
         "actions_not_reached": sorted(load_catalogue().actions.keys() - pairs.keys()),
         "unfinished_checks": sorted({name for outcome in outcomes for name in outcome.unfinished_checks}),
         "failed": [
@@ -153,7 +177,7 @@ def main(words: Sequence[str]) -> int:
         print(json.dumps(report, indent=2))
     else:
         print(
-            *(f"{name}: {value}" for name, value in report.items() if name not in ("pairs", "failed")),
+            *(f"{name}: {value}" for name, value in report.items() if name not in JSON_ONLY),
             sep="\n",
         )
     return 1 if failures else 0

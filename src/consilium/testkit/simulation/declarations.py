@@ -90,7 +90,9 @@ class Action(msgspec.Struct, frozen=True):
     opening: ClassVar[int] = 0
     """How many times the action runs at the beginning of every story."""
     is_interruptible: ClassVar[bool] = True
-    """Whether a crash may happen while the action runs."""
+    """Whether a crash or another action may happen while the action runs."""
+    is_concurrent: ClassVar[bool] = False
+    """Whether it may also overlap the actions of its own package, because it shares only `Fact`s with them."""
     founding_protocol: ClassVar[int | None] = None
     """The protocol version on which the network begins if the story has this action."""
 

@@ -105,6 +105,8 @@ class _NumberedTask(asyncio.Task[Any]):
 class SimulatedLoop(VirtualTimeLoop):
     """A loop whose clients can reach only the listeners in `ports`."""
 
+    get_debug = bool  # This returns False much faster than a method, and every future and callback asks.
+
     def __init__(self) -> None:
         super().__init__()
         self.ports: dict[int, Callable[[Any, str], None]] = {}
@@ -116,7 +118,6 @@ class SimulatedLoop(VirtualTimeLoop):
         self._selector.select = self._advance  # type: ignore[attr-defined]
         self.delays: Random | None = None
         """Chooses the delays of calls while actions overlap."""
-        self.jump_count = 0
         self.trace_hash = hashlib.sha256()
         """The hash of all messages so far, with their times."""
 
@@ -150,7 +151,6 @@ class SimulatedLoop(VirtualTimeLoop):
 
     def jump(self, seconds: float) -> None:
         """Advance both clocks at once, as if every machine had been suspended. Each overdue timer fires once."""
-        self.jump_count += 1
         self._skip(seconds)
 
     async def hurry(self, seconds: float) -> None:
@@ -160,6 +160,13 @@ class SimulatedLoop(VirtualTimeLoop):
             await asyncio.sleep(STRIDE_REST_S)
             self.jump(max(0, (end_s - self.time()) / strides_left - STRIDE_REST_S))
         await asyncio.sleep(end_s - self.time())
+
+    def call_soon(  # type: ignore[override]
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        """Schedule a callback without the checks of asyncio's debug mode."""
+        self._ready.append(handle := asyncio.Handle(callback, args, self, context))  # type: ignore[attr-defined]
+        return handle
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         task = _NumberedTask(next(self._task_numbers), coro, loop=self, **options)

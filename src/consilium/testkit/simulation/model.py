@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from consilium.testkit.simulation.facts import Answer as Answer, Fact as Fact, note_change, note_read
+
 CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
-Answer = bool | None
 
 GENERAL: Final = "general"
 CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
@@ -43,13 +44,6 @@ def negate(answer: Answer) -> Answer:
 def all_of(*answers: Answer) -> Answer:
     """Return False if an answer is False, or else None if an answer is None."""
     return negate(any_of(map(negate, answers)))
-
-
-@dataclass(eq=False)
-class Fact:
-    """A statement that an action can change through `World.changing`."""
-
-    holds: Answer = False
 
 
 @dataclass
@@ -100,7 +94,7 @@ class Item:
     author: str
     kind: str
     category: str = GENERAL
-    stored: Fact = field(default_factory=Fact)
+    stored: Fact = field(default_factory=lambda: Fact(explains_refusals=False))
     erased: Fact = field(default_factory=Fact)
     rule: Callable[[Person], Answer] | None = None
     is_logged: bool = True
@@ -133,6 +127,9 @@ class Provision:
     suspended: Fact = field(default_factory=Fact)
     representative: str = ""
     """The person who granted it for the patient, if any."""
+
+    def __post_init__(self) -> None:
+        note_change((self.patient, self.grantee))
 
 
 @dataclass(frozen=True)
@@ -238,6 +235,7 @@ class Model:
         self, provisions: Iterable[Provision], patient: str, grantee: str, category: str = GENERAL
     ) -> Answer:
         """Return whether one of a patient's provisions is in force for a grantee and a category."""
+        note_read((patient, grantee))
         return any_of(
             all_of(self.is_in_force(provision), _includes(provision.categories, category))
             for provision in provisions

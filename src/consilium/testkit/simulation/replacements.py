@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shutil
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
 from typing import Any, Final
 from unittest.mock import patch
 
@@ -43,6 +45,7 @@ SETTINGS: Final[dict[str, dict[str, Any]]] = {
     "gateway": {"recorder_process": False},
     "login": {"demo": True},
 }
+DISK_USAGE: Final = SimpleNamespace(total=2**40, used=2**39, free=2**39)
 
 _derive_key: Final = argon2id.kdf
 
@@ -62,6 +65,7 @@ def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = False) -> 
         (time, "time_ns", loop.wall_ns),
         *((time, name, loop.time) for name in ("monotonic", "perf_counter", "thread_time")),
         (aiohttp.connector, "monotonic", loop.time),
+        (shutil, "disk_usage", lambda path: DISK_USAGE),
         (argon2id, "kdf", _derive_key_cheaply),
         (asyncio, "wrap_future", loop.wrap_future),
         (ThreadPoolExecutor, "submit", submit_inline),

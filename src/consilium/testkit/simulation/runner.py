@@ -10,7 +10,9 @@ import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
+from contextvars import Context
 from dataclasses import dataclass, field
+from itertools import combinations
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -30,14 +32,15 @@ from consilium.testkit.simulation.declarations import (
     When,
     load_catalogue,
 )
-from consilium.testkit.simulation.generation import generate, select_actions
+from consilium.testkit.simulation.facts import Participant, is_contended, is_disturbed, wait_for_rivals
+from consilium.testkit.simulation.generation import Round, generate, rounds_of, select_actions
 from consilium.testkit.simulation.logs import Logs
 from consilium.testkit.simulation.loop import BEGINS_S, SimulatedLoop, simulated_loop
 from consilium.testkit.simulation.network import NEWEST_PROTOCOL, Network
 from consilium.testkit.simulation.replacements import replaced
 from consilium.testkit.simulation.world import REFUSALS, World
 
-STEPS: Final = 100
+STEPS: Final = 200
 PATIENCE_S: Final = 3
 STRIDE_S: Final = 20
 """If a fault blocks a step for longer than `PATIENCE_S`, the clocks jump this far each second, until it times out."""
@@ -54,9 +57,10 @@ class Outcome:
     """The result of one run.
 
     Attributes:
-        steps: The steps that ran, without the skipped ones.
+        steps: The steps that began. `skipped_count` of them lacked a precondition, and have no sentence.
+        overlaps: The pairs of actions that ran at the same time.
         pairs: How often each action met each state of the network and of the people whom it names.
-        refusals: The number of steps that a fault prevented.
+        refusals: The number of steps that a fault or an overlapping action prevented.
         unfinished_checks: The checks that a missing precondition ended early.
         trace: The hash of the peers' messages, the RPC calls and the gateways' responses, with their times.
         invariant: The name of the broken invariant, or an empty string.
@@ -68,10 +72,13 @@ class Outcome:
     steps: list[Step] = field(default_factory=list)
     sentences: list[str] = field(default_factory=list)
     pairs: Counter[tuple[str, str]] = field(default_factory=Counter)
+    overlaps: Counter[tuple[str, ...]] = field(default_factory=Counter)
+    skipped_count: int = 0
     refusals: int = 0
     unfinished_checks: set[str] = field(default_factory=set)
     simulated_s: float = 0.0
     real_s: float = 0.0
+    cpu_s: float = 0.0
     trace: str = ""
     invariant: str = ""
     detail: str = ""
@@ -123,6 +130,12 @@ def run_story(
     return run.outcome
 
 
+class _Network(Network):
+    async def jump(self, seconds: float) -> None:
+        await wait_for_rivals()
+        await super().jump(seconds)
+
+
 class _Run:
     def __init__(self, outcome: Outcome, catalogue: Catalogue, is_verbose: bool) -> None:
         self._catalogue = catalogue
@@ -142,7 +155,7 @@ class _Run:
             (action.founding_protocol or NEWEST_PROTOCOL for action in action_types), default=NEWEST_PROTOCOL
         )
         async with AsyncExitStack() as stack:
-            network = Network(
+            network = _Network(
                 folder, Random(f"links {outcome.seed} {outcome.attempt}"), self._on_error, protocol
             )
             http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()))
@@ -152,46 +165,86 @@ class _Run:
             if isinstance(steps, int):
                 await self._live(world, generate(world, outcome.seed, action_types, steps))
             else:
-                await self._live(world, map(catalogue.action_of, steps))
+                await self._live(world, rounds_of(catalogue, steps))
             if self._violations:
                 outcome.invariant, outcome.detail = self._violations[0].invariant, self._violations[0].detail
+            outcome.sentences = list(filter(None, outcome.sentences))
             outcome.trace = simulated_loop().trace_hash.hexdigest()
             outcome.log = list(self.logs.lines)[-LOG_LINES_SHOWN:]
             self._print_log()
 
-    async def _live(self, world: World, story: Iterator[Action]) -> None:
-        while not self._violations and (action := next(story, None)) is not None:
-            await self._guarded(self._perform(world, action), NO_ERRORS)
+    async def _live(self, world: World, story: Iterator[Round]) -> None:
+        while not self._violations and (next_round := next(story, None)) is not None:
+            await self._guarded(self._play(world, next_round), NO_ERRORS)
             await self._check(world, "step")
         if not self._violations:
             self._tell("All faults end, and the final checks run.")
             await self._guarded(self._end_faults(world), DRAINED)
             await self._check(world, "end")
 
-    async def _perform(self, world: World, action: Action) -> None:
-        step, faults = self._catalogue.step_of(action), world.network.faults
+    async def _play(self, world: World, played_round: Round) -> None:
+        """Run a round's actions, each from its own moment on, and wait for their effects."""
+        outcome, loop, actions = self.outcome, simulated_loop(), played_round.actions
+        is_interruptible, is_overlap = all(action.is_interruptible for _, action in actions), len(actions) > 1
+        participants: list[Participant] = []
+        periods: list[tuple[str, float, float]] = []
+
+        async def take_part(begins_ms: int, action: Action) -> None:
+            step = self._catalogue.step_of(action)
+            timing = {"overlap": played_round.number, "begins_ms": begins_ms} if is_overlap else {}
+            outcome.steps.append({**step, **timing})
+            line = self._tell(f"[at {begins_ms} ms] " * is_overlap + action.sentence())
+            participant = Participant(participants, action.is_interruptible and not is_interruptible)
+            participants.append(participant)
+            await asyncio.sleep(begins_ms / 1_000)
+            began_s = loop.time()
+            with participant.running():
+                try:
+                    outcome.sentences[line] += await self._perform(world, action, step, is_interruptible)
+                    periods.append((step["action"], began_s, loop.time()))
+                except Skip:
+                    outcome.sentences[line] = ""
+                    outcome.skipped_count += 1
+                if participant.rivals and participant.changes and not is_disturbed():
+                    with suppress(*REFUSALS):  # A rival may crash a node.
+                        await world.settle()
+
+        if is_overlap:
+            loop.delays = Random(f"delays {outcome.seed} {outcome.attempt} {played_round.number}")
+        errors = await asyncio.gather(*(take_part(*action) for action in actions), return_exceptions=True)
+        loop.delays = None
+        for error in filter(None, errors):
+            raise error
+        for (name, began_s, ended_s), (rival, rival_began_s, rival_ended_s) in combinations(
+            sorted(periods), 2
+        ):
+            outcome.overlaps[name, rival] += began_s < rival_ended_s and rival_began_s < ended_s
+        await world.settle()
+
+    async def _perform(self, world: World, action: Action, step: Step, is_interruptible: bool) -> str:
+        """Run an action, and return a remark on an unusual result."""
+        faults = world.network.faults
         people = [value for value in step.values() if isinstance(value, str) and value in world.model.people]
-        states = {*faults, *world.network.events}.union(*map(world.model.states_of, people))
-        self.outcome.steps.append(step)
-        self._tell(action.sentence())
+        # The report's labels are computed outside the action's context, because the action does not depend on them.
+        labels = [Context().run(world.model.states_of, name) for name in people]
+        states = {*faults, *world.network.events}.union(*labels)
         try:
-            async with world.interrupting(action.is_interruptible):
+            async with world.interrupting(is_interruptible):
                 await action.run(world)
-        except Skip:
-            del self.outcome.steps[-1], self.outcome.sentences[-1]
         except WithheldReply:
-            if not any(block.grantee in world.model.staff for block in world.model.blocks.values()):
+            if not is_contended() and not any(
+                block.grantee in world.model.staff for block in world.model.blocks.values()
+            ):
                 raise
-            self.outcome.sentences[-1] += " The gateway withholds the result."
+            return " The gateway withholds the result."
         except REFUSALS as refusal:
-            if not action.is_interruptible or not (faults or world.network.faults):
+            if not action.is_interruptible or not (faults or world.network.faults or is_contended()):
                 raise
             self.outcome.refusals += 1
-            self.outcome.sentences[-1] += " The attempt fails."
             self.logs.lines.append(f"the client: {type(refusal).__name__}: {refusal}")
-        else:
-            self.outcome.pairs.update((step["action"], state) for state in states or {"ordinary"})
-        await world.settle()
+            return " The attempt fails."
+        self.outcome.pairs.update((step["action"], state) for state in states or {"ordinary"})
+        return ""
 
     @staticmethod
     async def _end_faults(world: World) -> None:
@@ -233,11 +286,13 @@ class _Run:
     def _on_error(self, description: str) -> None:
         self._violations.append(Violation(NO_ERRORS, description))
 
-    def _tell(self, sentence: str) -> None:
+    def _tell(self, sentence: str) -> int:
+        """Add a sentence to the story, and return its index."""
         self.outcome.sentences.append(sentence)
         if self._is_verbose:
             self._print_log()
             print(f"{len(self.outcome.sentences):3}. {sentence}", flush=True)
+        return len(self.outcome.sentences) - 1
 
     def _print_log(self) -> None:
         while self._is_verbose and self.logs.lines:

@@ -21,6 +21,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import is_contended, note_read
 from consilium.testkit.simulation.model import Answer, Fact, Item, Person, all_of, any_of, negate
 from consilium.testkit.simulation.network import NAMES
 from consilium.testkit.simulation.world import REFUSALS, World
@@ -115,6 +116,7 @@ def staff_rule(
     def is_denied(name: str) -> Answer:
         if not needs_all_categories:
             return model.is_blocked(patient, name)
+        note_read((patient, name))
         blocks = [
             block for block in model.blocks.values() if (block.patient, block.grantee) == (patient, name)
         ]
@@ -174,7 +176,7 @@ def attempt_use(use: Fact, is_allowed: Answer, description: str) -> Iterator[Non
         if is_allowed:
             raise
     else:
-        if is_allowed is False:
+        if is_allowed is False and not is_contended():
             raise Violation(USED_ONCE, f"the product accepted {description}")
         use.holds = True
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
@@ -18,6 +19,7 @@ from consilium.runtime.retry import Retry
 from consilium.testkit.simulation.backlog import Backlogs
 from consilium.testkit.simulation.callers import Caller, HttpRefusal
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Violation, require
+from consilium.testkit.simulation.facts import is_contended, is_disturbed
 from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Disclosure, Fact, Item, Model, Person
 from consilium.testkit.simulation.network import Institution, Network
@@ -59,6 +61,7 @@ class World:
         self._backlogs = stack.enter_context(closing(Backlogs()))
         self._callers: dict[str, Caller] = {}
         self._states: dict[Callable[..., Any], Any] = {}
+        self._set_up_locks: dict[object, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._acknowledged_changes: dict[Fact, Answer] = {}
 
     # People and institutions
@@ -159,8 +162,8 @@ class World:
     def expect(self, invariant: str, name: str, items: Iterable[Item], content: object, route: str) -> None:
         """Check that a complete read included every item that the person is owed, unless a fault is in effect."""
         markers = markers_in(content)
-        for item in items:
-            if item.marker not in markers and self.model.owes(name, item) and not self.network.faults:
+        for item in () if self.network.faults or is_disturbed() else items:
+            if item.marker not in markers and self.model.owes(name, item):
                 raise Violation(invariant, f"{name} did not receive {describe(item)} through {route}")
 
     # Updating the model
@@ -199,18 +202,19 @@ class World:
             if is_allowed:
                 raise
         else:
-            if is_allowed is False:
+            if is_allowed is False and not is_contended():
                 raise Violation(ONLY_ALLOWED, f"the product accepted {description}")
 
     async def settle(self) -> None:
         """Wait until every node shows every acknowledged write. The runner calls this after each step."""
+        changes = dict(self._acknowledged_changes)
         if backlog := await DRAIN_POLL.poll(self._backlog, lambda backlog: not backlog):
             raise Violation(DRAINED, backlog)
         await self.network.settle()
         if not self.network.faults:
-            for fact, value in self._acknowledged_changes.items():
-                fact.holds = value
-            self._acknowledged_changes.clear()
+            for fact, value in changes.items():
+                if (fact, value) in self._acknowledged_changes.items():
+                    fact.holds = self._acknowledged_changes.pop(fact)
 
     async def _backlog(self) -> str:
         """Describe the writes that a gateway has acknowledged but not recorded. During a fault, they may wait."""
@@ -246,8 +250,9 @@ class World:
     async def once(self, set_up: Callable[..., Awaitable[_T]], *args: Any) -> _T:
         """Return the result of `set_up(world, *args)`, which runs again only if it has not succeeded yet."""
         results: dict[tuple[Any, ...], _T] = self._states.setdefault(set_up, {})
-        if args not in results:
-            results[args] = await set_up(self, *args)
+        async with self._set_up_locks[set_up, args]:
+            if args not in results:
+                results[args] = await set_up(self, *args)
         return results[args]
 
 

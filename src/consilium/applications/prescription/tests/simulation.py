@@ -120,8 +120,6 @@ async def dispense(world, prescription, name, pharmacy, amount, is_allowed, note
         (task,) = of_type(reply.json, "Task")
         if not world.network.faults and task["status"] != "in-progress":
             prescription.held_by[pharmacy].holds = False
-    if prescription.dispensed().least > QUANTITY:
-        raise Violation(USED_ONCE, f"more of {prescription.item.marker} was dispensed than prescribed")
 
 
 async def check(world, prescription, pharmacy):
@@ -223,6 +221,7 @@ class IssueAgain(_OnPrescription, frozen=True):
 class Dispense(Action, frozen=True):
     """{pharmacy} tries to dispense {amount} capsules of {marker} ({name})."""
 
+    is_concurrent = True
     weight = 3
     name: str
     marker: str
@@ -236,9 +235,8 @@ class Dispense(Action, frozen=True):
         if dispenses and rng.random() < 0.25:
             name = pick(rng, dispenses)
             return cls(name, marker, *dispenses[name][:2])
-        return cls(
-            f"dispense-{len(dispenses) + 1}", marker, pick(rng, hospitals(world)), rng.choice((5, 10, 20))
-        )
+        pharmacy = pick(rng, hospitals(world))
+        return cls(f"dispense-{pharmacy}-{len(dispenses) + 1}", marker, pharmacy, rng.choice((5, 10, 20)))
 
     async def run(self, world):
         prescription = find(world, self.marker)
@@ -319,6 +317,13 @@ class Read(_AtPharmacy, frozen=True):
 
     async def run(self, world):
         await check(world, find(world, self.marker), self.pharmacy)
+
+
+@invariant("step")
+async def no_more_is_dispensed_than_prescribed(world):
+    for marker, prescription in world.state(Prescriptions).items():
+        if prescription.dispensed().least > QUANTITY:
+            raise Violation(USED_ONCE, f"more of {marker} was dispensed than prescribed")
 
 
 @invariant("end")

@@ -49,6 +49,7 @@ async def _update_linked_account(world: World, patient: str, copied_fact: Fact) 
 class Block(Action, frozen=True):
     """{patient} denies {reader} {scope} records for {days} days ({name})."""
 
+    is_concurrent = True
     weight = 2.0
     name: str
     patient: str
@@ -86,6 +87,7 @@ class Block(Action, frozen=True):
 class Unblock(Action, frozen=True):
     """{patient} lifts {name}."""
 
+    is_concurrent = True
     weight = 0.7
     patient: str
     name: str
@@ -112,6 +114,7 @@ class Unblock(Action, frozen=True):
 class ReadDespiteBlock(Action, frozen=True):
     """{reader}, whom {patient} has blocked at some time, tries to read the chart."""
 
+    is_concurrent = True
     weight = 2
     reader: str
     patient: str

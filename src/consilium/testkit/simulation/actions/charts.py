@@ -110,7 +110,7 @@ async def read_at_gateway(world: World, reader: str, patient: str, route: str) -
     is_complete, must_succeed = route != "$summary", _must_succeed(world, reader, items)
     with world.attempt(must_succeed, "a read"):
         reply = await world.http(reader).get(f"/fhir/{path}{'_count=500' if is_complete else ''}")
-        if must_succeed and is_complete and reply.status == HTTPStatus.FORBIDDEN:
+        if reply.status == HTTPStatus.FORBIDDEN and is_complete and _must_succeed(world, reader, items):
             raise Violation(DRAINED, f"{reader} was denied {patient}'s chart: {reply.text[:300]}")
         entries = [] if reply.status in WITHHELD else reply.accepted().json.get("entry", [])
         resources = [entry["resource"] for entry in entries]
@@ -125,6 +125,7 @@ async def read_at_gateway(world: World, reader: str, patient: str, route: str) -
 class Write(Action, frozen=True):
     """{clinician} records a {category} diagnosis for {patient} ({marker})."""
 
+    is_concurrent = True
     weight = 6
     clinician: str
     patient: str
@@ -158,6 +159,7 @@ class Write(Action, frozen=True):
 class ReadAtGateway(Action, frozen=True):
     """{reader} reads {patient}'s chart through {route}."""
 
+    is_concurrent = True
     weight = 5
     reader: str
     patient: str
@@ -174,6 +176,7 @@ class ReadAtGateway(Action, frozen=True):
 class ReadById(Action, frozen=True):
     """{reader} requests {patient}'s diagnosis {marker} by its id, and then its history."""
 
+    is_concurrent = True
     weight = 1.5
     reader: str
     patient: str
@@ -199,6 +202,7 @@ class ReadById(Action, frozen=True):
 class ReadWithKey(Action, frozen=True):
     """{reader} requests {patient}'s chart with their own key."""
 
+    is_concurrent = True
     weight = 3
     reader: str
     patient: str

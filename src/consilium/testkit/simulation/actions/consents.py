@@ -13,6 +13,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel import classes
 from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers, hospitals
 from consilium.testkit.simulation.declarations import NOTHING_LOST, Action, Violation, pick, require
+from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.model import CATEGORIES, GENERAL, Provision
 from consilium.testkit.simulation.world import World
 
@@ -38,6 +39,7 @@ async def compartment_of(session: Session, category: str) -> bytes:
 class Grant(Action, frozen=True):
     """{patient} lets {grantee} read {scope} records for {days} days ({name})."""
 
+    is_concurrent = True
     weight = 4
     name: str
     patient: str
@@ -75,13 +77,18 @@ class Grant(Action, frozen=True):
         await wait_until_visible(session.rpc)
         consents = await consents_of(session.rpc, session.identity)
         is_denied = any(line.effect == "deny" for line in consents)
-        if not is_denied and await writing.lacks_reason(session, grantee, session.identity):
+        if (
+            not is_denied
+            and await writing.lacks_reason(session, grantee, session.identity)
+            and not is_contended()
+        ):
             raise Violation(NOTHING_LOST, f"{self.name} does not let {self.grantee} write confirmed records")
 
 
 class Revoke(Action, frozen=True):
     """{patient} revokes {name}."""
 
+    is_concurrent = True
     weight = 2
     patient: str
     name: str

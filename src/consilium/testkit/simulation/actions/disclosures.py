@@ -27,12 +27,13 @@ REPORT_STRIDE_S: Final = 20
 
 async def check_log(world: World, patient: str) -> None:
     """Compare a patient's log with the disclosures that the model has seen."""
+    earlier_disclosures = list(world.model.disclosures)
     log = await world.call(patient, openings.openings_of)
     await _check_for_duplicates(world, patient)
     # An erasure deletes the institutions' own logs of their staff's reads.
     if world.network.faults or world.person(patient).erased.holds is not False:
         return
-    for disclosure in world.model.disclosures:
+    for disclosure in earlier_disclosures:
         if disclosure.patient != patient or world.person(disclosure.reader).institution not in world.members:
             continue
         if not any(_shows(world, opening, disclosure) for opening in log.openings):
@@ -83,6 +84,7 @@ async def _check_for_duplicates(world: World, patient: str) -> None:
 class ReadLog(Action, frozen=True):
     """{patient} checks who has read the chart."""
 
+    is_concurrent = True
     patient: str
 
     @classmethod

@@ -10,7 +10,7 @@ from consilium.client.operations.consent import emergency
 from consilium.testkit.simulation.actions.people import clinicians, license_practitioner
 from consilium.testkit.simulation.declarations import DRAINED, Action, Violation, pick, require
 from consilium.testkit.simulation.markers import markers_in
-from consilium.testkit.simulation.model import CATEGORIES, Provision, all_of, any_of, negate
+from consilium.testkit.simulation.model import CATEGORIES, Item, Provision, all_of, any_of, negate
 from consilium.testkit.simulation.world import World, describe
 
 FREQUENCY: Final = 0.4
@@ -31,19 +31,22 @@ def _emergencies(world: World, clinician: str, patient: str) -> list[Provision]:
 async def _read(world: World, clinician: str, patient: str) -> None:
     """Read a chart for an emergency at the gateway and with a key. Both must be complete while the emergency lasts."""
     model, identity = world.model, world.identity(patient)
-    is_open = model.covers(model.emergencies, patient, clinician)
-    owed_items = [
-        item
-        for item in model.chart(patient)
-        if all_of(is_open, item.stored.holds, negate(any_of((item.replaced.holds, item.erased.holds))))
-    ]
-    with world.attempt(bool(owed_items) or None, "an emergency read"):
+
+    def owed_items() -> list[Item]:
+        is_open = model.covers(model.emergencies, patient, clinician)
+        return [
+            item
+            for item in model.chart(patient)
+            if all_of(is_open, item.stored.holds, negate(any_of((item.replaced.holds, item.erased.holds))))
+        ]
+
+    with world.attempt(bool(owed_items()) or None, "an emergency read"):
         path = f"/fhir/Patient/{identity.hex()}/$everything?_count=500"
         reply = await world.http(clinician).get(path, {"Purpose-Of-Use": PURPOSE})
         chart = await world.call(clinician, charts.read_chart, world.nodes, PURPOSE, identity)
         for route, content in ((f"$everything (status {reply.status})", reply.body), ("read_chart", chart)):
             markers = markers_in(content)
-            for item in owed_items:
+            for item in owed_items():
                 if item.marker not in markers and not world.network.faults:
                     detail = f"{clinician} did not receive {describe(item)} through {route} in an emergency"
                     raise Violation(DRAINED, detail)

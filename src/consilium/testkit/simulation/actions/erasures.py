@@ -144,6 +144,7 @@ class EraseCategory(Action, frozen=True):
 class ErasePatient(Action, frozen=True):
     """{patient} erases everything."""
 
+    is_concurrent = True
     weight = 0.5
     patient: str
 
@@ -255,6 +256,15 @@ def _require_absent(world: World, items: list[Item], contents: Iterable[tuple[st
         markers = markers_in(content) | {marker for sample, marker in samples.items() if sample in content}
         for marker in sorted(markers & items_by_marker.keys()):
             raise Violation(ERASED, f"{place} still has {describe(items_by_marker[marker])}")
+
+
+@invariant("step")
+async def an_erasure_covers_overlapping_writes(world: World) -> None:
+    """A write that came first is erased, and a later one is refused, so nothing remains in either order."""
+    for item in world.model.items.values():
+        patient = world.model.people.get(item.patient)
+        if patient and patient.erased.holds and not item.outlives_erasure:
+            item.erased.holds = True
 
 
 @invariant("end")

@@ -185,6 +185,7 @@ class Follow(Action, frozen=True):
         return cls(pick(rng, chart_readers(world)), world.model.items[pick(rng, world.state(Plans))].patient)
 
     async def run(self, world: World) -> None:
+        require(world.model.is_active(self.reader))
         caller, plans = world.http(self.reader), _owed_plans(world, self.reader)
         reply = await caller.get(f"{ROOT}/Patient/{world.identity(self.patient).hex()}")
         patients_plans = [plan for plan in plans if plan.patient == self.patient]

@@ -1,0 +1,121 @@
+"""The model's facts, as each of several overlapping actions sees them.
+
+For example, Ada revokes her consent while a doctor reads her chart. The doctor's action then sees that fact as unknown,
+so both orders are correct. If the revocation had ended before the read began, the read sees it, and must fail.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Final
+
+Answer = bool | None
+TURN_POLL_S: Final = 0.02
+
+
+@dataclass(eq=False)
+class Participant:
+    """One action of an overlap.
+
+    Attributes:
+        unfinished: The overlap's participants that have not ended, including this one.
+        rival_changes: What the others have changed while this action ran, or were changing when it began.
+        is_disturbed: Whether it runs beside an operator's procedure or a jump of the clocks, which count as faults.
+    """
+
+    unfinished: list[Participant]
+    is_disturbed: bool = False
+    is_waiting: bool = False
+    reads: set[Hashable] = field(default_factory=set)
+    changes: set[Hashable] = field(default_factory=set)
+    rival_changes: set[Hashable] = field(default_factory=set)
+
+    @property
+    def rivals(self) -> list[Participant]:
+        """The other participants that have not ended."""
+        return [participant for participant in self.unfinished if participant is not self]
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Let the block see the facts as this participant does."""
+        self.rival_changes = {subject for rival in self.rivals for subject in rival.changes}
+        token = _participant.set(self)
+        try:
+            yield
+        finally:
+            _participant.reset(token)
+            self.unfinished.remove(self)
+            self.rival_changes.clear()
+
+
+_participant: ContextVar[Participant | None] = ContextVar("participant", default=None)
+
+
+def note_read(subject: Hashable) -> None:
+    """Note that the running action depends on a part of the model that is not a `Fact`."""
+    if participant := _participant.get():
+        participant.reads.add(subject)
+
+
+def note_change(subject: Hashable) -> None:
+    """Tell the overlapping actions that a part of the model has changed."""
+    if participant := _participant.get():
+        participant.changes.add(subject)
+        for rival in participant.rivals:
+            rival.rival_changes.add(subject)
+
+
+def is_disturbed() -> bool:
+    """Return whether the running action overlaps something that counts as a fault."""
+    participant = _participant.get()
+    return participant is not None and participant.is_disturbed
+
+
+def is_contended() -> bool:
+    """Return whether another action has changed something from which the running action predicted its result."""
+    participant = _participant.get()
+    return is_disturbed() or bool(participant and participant.reads & participant.rival_changes)
+
+
+async def wait_for_rivals() -> None:
+    """Wait until the other actions have ended or wait too. Call this before the clocks jump."""
+    if participant := _participant.get():
+        participant.is_waiting = True
+        while not all(rival.is_waiting for rival in participant.rivals):  # noqa: ASYNC110 - the runner limits this
+            await asyncio.sleep(TURN_POLL_S)
+        participant.is_waiting = False
+        for rival in participant.rivals:
+            rival.is_disturbed = True
+
+
+class Fact:
+    """A statement that an action can change through `World.changing`.
+
+    Unless `explains_refusals` is False, the product may refuse an action if an overlapping one changes the fact.
+    """
+
+    def __init__(self, holds: Answer = False, *, explains_refusals: bool = True) -> None:
+        self._holds = holds
+        self._explains_refusals = explains_refusals
+
+    @property
+    def holds(self) -> Answer:
+        """Whether the statement has been true, or false, for as long as the running action can have observed it."""
+        if (participant := _participant.get()) is None:
+            return self._holds
+        if self._explains_refusals:
+            participant.reads.add(self)
+        return None if self in participant.rival_changes else self._holds
+
+    @holds.setter
+    def holds(self, answer: Answer) -> None:
+        if answer is None or answer != self._holds:
+            note_change(self)
+        self._holds = answer
+
+    def __repr__(self) -> str:
+        return f"Fact({self._holds})"
