@@ -12,8 +12,7 @@ from consilium.ingest.queue.tables import PARTS
 from consilium.testkit.simulation.loop import Process
 from consilium.testkit.simulation.network import Institution
 
-_QUEUED: Final = f"SELECT 1 FROM {PARTS.name} LIMIT 1"
-_FILED: Final = f"SELECT 1 FROM {WAITING.name} WHERE NOT is_batched LIMIT 1"
+PENDING_WRITES: Final = "\nconsilium_pending_writes {:.1f}\n"
 
 
 class Backlogs:
@@ -24,14 +23,23 @@ class Backlogs:
 
     def has_writes(self, member: Institution) -> bool:
         """Return whether a write is waiting. A chart entry that waits for a later batch does not count."""
+        return bool(
+            self._count(member, PARTS.name) or self._count(member, f"{WAITING.name} WHERE NOT is_batched")
+        )
+
+    def has_right_gauge(self, member: Institution, metrics: str) -> bool:
+        """Return whether a gateway's metrics count exactly the entries that wait for a later batch."""
+        return PENDING_WRITES.format(self._count(member, f"{WAITING.name} WHERE is_batched")) in metrics
+
+    def _count(self, member: Institution, rows: str) -> int:
         if member.gateway not in self._connections:
             uri = f"file:{member.folder / layout.FOLDER / layout.DATA_FILE}?mode=ro"
             self._connections[member.gateway] = sqlite3.connect(uri, uri=True)
-        connection = self._connections[member.gateway]
-        with suppress(sqlite3.OperationalError):  # The first filed entry creates this table.
-            if connection.execute(_FILED).fetchall():
-                return True
-        return bool(connection.execute(_QUEUED).fetchall())
+        with suppress(sqlite3.OperationalError):  # A table may be created with its first row.
+            return int(
+                self._connections[member.gateway].execute(f"SELECT count(*) FROM {rows}").fetchall()[0][0]
+            )
+        return 0
 
     def close(self) -> None:
         """Close all connections."""

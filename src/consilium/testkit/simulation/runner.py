@@ -251,6 +251,7 @@ class _Run:
         world.next_fault = None
         await world.network.heal()
         await world.settle()
+        await world.check_gauges()
 
     async def _check(self, world: World, when: When) -> None:
         for name, invariant in self._catalogue.invariants.items():

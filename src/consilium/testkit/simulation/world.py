@@ -223,6 +223,19 @@ class World:
                 return f"{member.name}'s gateway has writes that do not reach the ledger"
         return ""
 
+    async def check_gauges(self) -> None:
+        """Check that no gateway reports a pending write to its operator. No fault may be in effect."""
+        if problem := await DRAIN_POLL.poll(self._wrong_gauge, lambda problem: not problem):
+            raise Violation(DRAINED, problem)
+
+    async def _wrong_gauge(self) -> str:
+        for member in self.network.members:
+            if member.has_gateway:
+                async with self._http.get(f"{member.gateway_url}/metrics") as response:
+                    if not self._backlogs.has_right_gauge(member, await response.text()):
+                        return f"{member.name}'s gauge of pending writes differs from its database"
+        return ""
+
     @asynccontextmanager
     async def interrupting(self, is_allowed: bool) -> AsyncIterator[None]:
         """Let `next_fault` happen during the block, or right after it if the block ends sooner."""

@@ -18,6 +18,7 @@ from consilium.testkit.simulation.actions.inputs import (
     _message,
     _register_number,
     _send_message,
+    next_second,
 )
 from consilium.testkit.simulation.actions.people import clinicians, hire
 from consilium.testkit.simulation.declarations import (
@@ -60,7 +61,7 @@ class _WardAction(Action, frozen=True):
 
     async def send(self, world: World, event: str, visit: str, death_indicator: str = "") -> None:
         """Send an ADT message, and wait until it is recorded."""
-        await world.network.jump(1)  # The sender's times decide which version is current.
+        next_second(world)
         institution = world.institution(self.clinician)
         patient = replace(world.person(self.patient), institution=institution.name)
         demographics = f"Simulated^{patient.name}||{patient.birth_date.replace('-', '')}"

@@ -11,6 +11,7 @@ from consilium.client.operations.network.history import consents_of
 from consilium.client.operations.records import records, writing
 from consilium.client.session import Session
 from consilium.contracts.kernel import classes
+from consilium.contracts.kernel.switches import CARE_VERSION_MIN
 from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers, hospitals
 from consilium.testkit.simulation.declarations import NOTHING_LOST, Action, Violation, pick, require
 from consilium.testkit.simulation.facts import is_contended
@@ -72,7 +73,7 @@ class Grant(Action, frozen=True):
     async def _expect_reason_to_write(self, world: World, session: Session) -> None:
         """Check that a hospital that may read under the new consent may also write."""
         network, grantee = world.network, world.identity(self.grantee)
-        if network.is_on_old_protocol or network.faults or self.grantee not in world.members:
+        if network.protocol < CARE_VERSION_MIN or network.faults or self.grantee not in world.members:
             return
         await wait_until_visible(session.rpc)
         consents = await consents_of(session.rpc, session.identity)

@@ -13,7 +13,7 @@ from consilium.client.operations.records import epochs
 from consilium.contracts.records.records import RECORDS
 from consilium.runtime.retry import Retry
 from consilium.storage.schema import ENVELOPE
-from consilium.testkit.simulation import remains
+from consilium.testkit.simulation import backups, remains
 from consilium.testkit.simulation.actions import operations
 from consilium.testkit.simulation.actions.charts import diagnosis
 from consilium.testkit.simulation.actions.consents import compartment_of
@@ -287,7 +287,7 @@ async def erased_content_is_gone(world: World) -> None:
         _require_absent(world, items, remains.in_stores(member))
         for table in remains.tables_with_erased_owners(member):
             raise Violation(ERASED, f"{member.name}'s table {table} has a row of an erased patient")
-        if items_of_erased_patients and member.name in world.state(operations.Backups):
-            await operations.back_up(world, member)
-            contents = remains.in_backups(member, operations.recovery_key(world, member))
+        if items_of_erased_patients and member.name in world.state(backups.Backups):
+            await backups.back_up(world, member)
+            contents = remains.in_backups(member, backups.recovery_key(world, member))
             _require_absent(world, items_of_erased_patients, contents)

@@ -17,6 +17,7 @@ from consilium.testkit.simulation.actions.inputs import (
     _message,
     _register_number,
     _send_message,
+    next_second,
 )
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.markers import new_marker
@@ -88,7 +89,7 @@ class Send(Action, frozen=True):
         patient = replace(world.person(self.patient), institution=self.hospital)
         with world.changing(item.stored):
             for index, template in enumerate(templates):
-                await world.network.jump(1)  # The sender's times decide which version is current.
+                next_second(world)
                 segments = template.format(marker=self.marker, number=_identifier(self.marker))
                 message = _message(world, patient, message_type, f"{self.marker} {index}", [segments])
                 await _send_message(world.institution(self.hospital), message)

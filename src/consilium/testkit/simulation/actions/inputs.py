@@ -80,8 +80,18 @@ class HeldItems(dict[str, Fact]):
     """Whether the review queue must have an item, by its marker."""
 
 
+class _SendersClock:
+    time_s = 0.0
+
+
 def _now(world: World) -> datetime:
-    return datetime.fromtimestamp(world.model.now_ms() / 1_000, UTC)
+    """Return the senders' time, which `next_second` may have moved ahead of the network's."""
+    return datetime.fromtimestamp(max(world.model.now_ms() / 1_000, world.state(_SendersClock).time_s), UTC)
+
+
+def next_second(world: World) -> None:
+    """Advance the senders' clock, whose times decide which version is current."""
+    world.state(_SendersClock).time_s = _now(world).timestamp() + 1
 
 
 def _file(world: World, patient: str, hospital: str, *records: tuple[str, dict[str, Any]]) -> bytes:
@@ -391,7 +401,7 @@ class SendCorrection(Action, frozen=True):
     async def run(self, world: World) -> None:
         old_item = require(world.model.items.get(self.marker))
         item = _next_version(world, old_item, self.new_marker)
-        await world.network.jump(1)  # The sender's times decide which version is current.
+        next_second(world)
         content = _result_message(world, item) if self.route == HL7 else _diagnosis_file(world, item)
         world.state(Deliveries)[self.new_marker] = Delivery(self.route, content)
         with _replacing(world, old_item, item.stored):

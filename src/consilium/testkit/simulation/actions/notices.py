@@ -21,6 +21,7 @@ from consilium.testkit.simulation.actions.inputs import (
     _now,
     _register_number,
     _send_message,
+    next_second,
 )
 from consilium.testkit.simulation.actions.people import DAY_MS, hospitals
 from consilium.testkit.simulation.declarations import Action, Violation, invariant, pick, require
@@ -60,7 +61,7 @@ async def send_result(world: World, notice: Notice, report: Report) -> None:
         await world.once(_register_number, item.author, item.patient)
     if item.corrects:
         facts.append(item.corrects.replaced)
-        await world.network.jump(1)  # The sender's times decide which version is current.
+        next_second(world)
     inboxes.add_notice(world, notice)
     world.state(Reports)[item.first_version.marker] = report
     with world.changing(*facts):
