@@ -40,7 +40,7 @@ def with_rivals(
     targets = next((types for leader, types in TARGETS.items() if isinstance(action, leader)), ())
     if not action.is_interruptible:
         action_types = targets
-    targets = targets or ((type(action),) if action.is_concurrent else ())
+    targets = targets or ((type(action),) if action.is_concurrent and action.weight else ())
     actions, patients = [action], _patients_of(action, world)
     for index in range(rng.choice(RIVAL_COUNTS) if action_types else 0):
         is_aimed = index == 0 or rng.random() < AIMED_SHARE
