@@ -16,13 +16,26 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("spin"), reason="the model checker Spin is not installed"),
 ]
 
+STALE_JUSTIFIER_SEED = 20_000_005
+
+
+def apply_mutant(monkeypatch, name):
+    """Replace a module's functions with those of a mutant in `hand.toml`."""
+    (mutant,) = (mutant for mutant in catalogue.by_hand(PROJECT) if mutant.name == name)
+    module = importlib.import_module("consilium." + mutant.file.removesuffix(".py").replace("/", "."))
+    faulty_names = {"__name__": module.__name__}
+    exec(mutant.faulty, faulty_names)
+    for function_name, function in inspect.getmembers(module, inspect.isfunction):
+        if function.__module__ == module.__name__:
+            monkeypatch.setattr(function, "__code__", faulty_names[function_name].__code__)
+
 
 @pytest.mark.extended
 def test_the_simulators_steps_are_steps_of_the_models(tmp_path):
     steps, validator_sets, liars = [], set(), 0
     changing_seeds = [seed for seed in range(1, 30) if Schedule(seed, 5).changes_set]
     schedules = [(seed, 4, False) for seed in range(1, 7)] + [(seed, 5, False) for seed in changing_seeds]
-    schedules.append((1, 4, True))
+    schedules += [(1, 4, True), (STALE_JUSTIFIER_SEED, 4, False)]
     for seed, nodes, recovery in schedules:
         trace, outcome = traces.record(seed, nodes, recovery=recovery)
         assert outcome.violation is None, outcome.command
@@ -53,13 +66,15 @@ def test_the_steps_of_more_schedules_are_steps_of_the_models(tmp_path, seed, nod
     ],
 )
 def test_a_mutant_takes_a_step_that_no_model_allows(tmp_path, monkeypatch, name, assertion):
-    (mutant,) = (mutant for mutant in catalogue.by_hand(PROJECT) if mutant.name == name)
-    module = importlib.import_module("consilium." + mutant.file.removesuffix(".py").replace("/", "."))
-    faulty_names = {"__name__": module.__name__}
-    exec(mutant.faulty, faulty_names)
-    for function_name, function in inspect.getmembers(module, inspect.isfunction):
-        if function.__module__ == module.__name__:
-            monkeypatch.setattr(function, "__code__", faulty_names[function_name].__code__)
+    apply_mutant(monkeypatch, name)
     # Not every schedule reaches the faulty code.
     reports = (spin.replay(tmp_path, traces.promela(traces.record(seed, 4)[0])) for seed in range(1, 50))
     assert assertion in next(filter(None, reports))
+
+
+@pytest.mark.extended
+def test_a_vote_for_a_proposal_without_the_highest_certificate_is_noticed(tmp_path, monkeypatch):
+    apply_mutant(monkeypatch, "any claim's certificate will do, not the highest's")
+    trace, outcome = traces.record(STALE_JUSTIFIER_SEED, 4)
+    assert outcome.acts["StaleJustifier"]
+    assert "assert(is_justified)" in spin.replay(tmp_path, traces.promela(trace))

@@ -74,7 +74,8 @@ active proctype Check() {
   :: steps ? Prepare, me, known_validators, is_suspended, _, _, VOTE_LOG -> d_step {
       check_may_vote();
       check_justification(observed.view, observed.prepare);
-      assert(may_prepare(me, observed.view, observed.prepare) && is_justified);
+      assert(may_prepare(me, observed.view, observed.prepare));
+      assert(is_justified);
       promise_prepare(me, observed.view, observed.prepare);
       assert(same_votes(promise[me], observed))
     }

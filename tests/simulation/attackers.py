@@ -436,6 +436,87 @@ class BatchWithholder(Attacker):
         await super().receive(source, packet)
 
 
+class StaleJustifier(Attacker):
+    """Justifies a proposal with the certificate of view 0, although the others have since prepared another block.
+
+    Random faults almost never give two blocks a prepared certificate at one height. This attacker therefore makes the
+    simulated network lose votes at one height, until its own turn as the primary.
+    """
+
+    TURN_VIEWS: Final = range(3, 7)
+    """Views 0 and 1 prepare the two blocks, and its false claim needs a third view before its turn."""
+    STALL_MAX_MS: Final = 20_000
+
+    stalled_height: int | None = None
+
+    def mischief(self) -> None:
+        context = self.executor.context
+        own_views = [view for view in self.TURN_VIEWS if context.primary(view) == self.key.public]
+        if self.stalled_height is not None or not own_views or self.tip == 0:
+            return
+        self.stalled_height, self.turn_view = context.height + 1, own_views[0]
+        self.deadline_ms = self.world.now + self.STALL_MAX_MS
+        self.first_block: Block | None = None
+        self.first_prepares: dict[bytes, PrePrepare | Prepare] = {}
+        self.cluster.network.filters.append(self._is_lost)
+
+    def _is_lost(self, source: int, target: int, packet: Packet) -> bool:
+        """Record the votes of view 0, and return whether the network loses this packet."""
+        if packet.kind != Kind.CONSENSUS or self.cluster.is_healed or self.world.now > self.deadline_ms:
+            return False
+        try:
+            message = self.cluster.decoded(packet.body)
+        except Refused:
+            return False
+        if message.height != self.stalled_height:
+            return False
+        if isinstance(message, PrePrepare | Prepare) and message.view == 0:
+            self.first_prepares[message.sender] = message
+            if isinstance(message, PrePrepare):
+                self.first_block = message.block
+        if isinstance(message, Prepare):
+            return message.view in (0, self.turn_view - 1)
+        return isinstance(message, Commit) and message.view < self.turn_view
+
+    def speak(self, message: Message, body: bytes | None = None) -> None:
+        if (
+            isinstance(message, PrePrepare)
+            and message.height == self.stalled_height
+            and message.view == self.turn_view
+            and (stale_proposal := self._stale_proposal(message)) is not None
+        ):
+            self.acts += 1
+            super().speak(stale_proposal)
+        else:
+            super().speak(message, body)
+
+    def _stale_proposal(self, proposal: PrePrepare) -> PrePrepare | None:
+        """Return a proposal of view 0's block, or None unless that block and a later one were both prepared.
+
+        Its own claim is the highest and names that block, so only the view of the certificate is wrong.
+        """
+        block, justification = self.first_block, proposal.justification
+        if block is None or block == proposal.block or justification.certificate is None:
+            return None
+        validators = self.executor.context.validators
+        seals = [
+            Seal(index, vote.signature)
+            for index, key in enumerate(validators.keys)
+            if (vote := self.first_prepares.get(key)) is not None and vote.block_hash == block.hash
+        ]
+        if len(seals) < validators.quorum:
+            return None
+        prepared = PreparedAt(proposal.view - 1, block.hash)
+        digest = view_change_digest(self.chain_id, block.height, proposal.view, claim_hash(prepared))
+        own_claim = Claim(validators.index(self.key.public), prepared, self.key.sign(digest))
+        other_claims = [claim for claim in justification.claims if claim.validator != own_claim.validator]
+        claims = sorted([own_claim, *other_claims][: validators.quorum], key=lambda claim: claim.validator)
+        certificate = PreparedCertificate(0, block.hash, seals[: validators.quorum])
+        return sign_pre_prepare(
+            self.key, self.chain_id, proposal.view, block, Justification(claims, certificate)
+        )
+
+
 CAST: Final[tuple[type[Attacker], ...]] = (
     EquivocatingPrimary,
     DoubleVoter,
@@ -453,4 +534,6 @@ CAST: Final[tuple[type[Attacker], ...]] = (
     BatchWithholder,
     HeavyProposer,
     StaleSealer,
+    StaleJustifier,
 )
+"""Add a new attacker at the end, because recorded seeds draw from the beginning (`schedule.attackers_of`)."""

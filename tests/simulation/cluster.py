@@ -34,6 +34,8 @@ class Cluster:
     ) -> None:
         self.forgetful = 0
         """So many more hosts may lose their memory: together with the liars at most f."""
+        self.is_healed = False
+        """Whether the faults have ended, so that no attacker may disturb the network any more."""
         self.world = world
         self.config = config
         self.validators = validators

@@ -54,6 +54,15 @@ REAL_KEYS_EVERY = 100
 EXECUTED_AGAIN_IN = 4
 """In one schedule of so many, a chain is executed again from genesis; with real keys, every one."""
 SILENT_LEVEL = 50
+FULL_CAST_SEEDS = range(20_000_000, 10**12)
+"""The seeds that draw from all attackers. They include 98% of the soak tier's fresh seeds."""
+RECORDED_CAST_SIZE = 16
+"""All other seeds draw from this many attackers, because a longer list would change the recorded schedules."""
+
+
+def attackers_of(seed: int) -> tuple[type[Host], ...]:
+    """Return the attackers from which a seed draws."""
+    return CAST if seed in FULL_CAST_SEEDS else CAST[:RECORDED_CAST_SIZE]
 
 
 def progress_bound_ms(faulty: int) -> int:
@@ -118,7 +127,7 @@ class Schedule:
         if places and first not in places and rng.randrange(2):
             places[0] = first  # who lies as a primary only must be one now and then
         for place in places:
-            cast[place] = rng.choice(CAST)
+            cast[place] = rng.choice(attackers_of(seed))
             self.outcome.attackers[cast[place].__name__] += 1
         self.liars = liars
         self.cluster = Cluster(self.world, cast, nodes, ReplicaConfig(), self.real_keys)
@@ -255,7 +264,7 @@ class Schedule:
 
     def _heal(self) -> None:
         self.world.note("-- everything heals")
-        self.healed = True
+        self.healed = self.cluster.is_healed = True
         for fault in list(self.active.values()):
             self._end(fault)
         for host in self.cluster.hosts:

@@ -176,6 +176,19 @@ def test_any_other_equivocation_is_a_violation(
     assert checkers.older_copies == 0
 
 
+@pytest.mark.parametrize(
+    ("seed", "nodes", "attackers"),
+    [
+        (77, 5, {"HeavyProposer"}),
+        (20098, 7, {"Forger", "TimeLiar"}),
+        (1795284392166, 10, {"StaleSealer", "HeavyProposer"}),
+        (20_000_005, 4, {"StaleJustifier"}),
+    ],
+)
+def test_a_recorded_seed_keeps_its_attackers(seed: int, nodes: int, attackers: set[str]) -> None:
+    assert set(Schedule(seed, nodes).outcome.attackers) == attackers
+
+
 def test_different_seeds_are_different_schedules() -> None:
     assert run_schedule(1, 4).trace != run_schedule(2, 4).trace
 
