@@ -48,7 +48,7 @@ byte base[RECOVERIES + 1]; /* The base block of each certified plan. */
   && height_of(tip[me]) < HEIGHTS && voted_height[me] <= height_of(tip[me]))
 #define is_on_chain(me) (generation_of(tip[me]) == generation[me] || tip[me] == base[generation[me]])
 
-hidden byte block, plan, ancestor, latest, is_reported;
+hidden byte block, plan, ancestor, latest, is_reported, is_kept, is_forked;
 
 inline check_losses() {
   latest = 0;
@@ -63,8 +63,8 @@ inline check_losses() {
     for (plan : generation_of(block) + 1 .. latest) {
       is_reported = is_reported || (base[plan] != NO_PLAN && is_lossy(plan))
     }
-    assert(!IS_QUORUM(commits[block], ALL) || is_reported
-      || (generation_of(ancestor) == generation_of(block) && ancestor >= block))
+    is_kept = generation_of(ancestor) == generation_of(block) && ancestor >= block;
+    assert(is_reported || is_kept || !IS_QUORUM(commits[block], ALL))
   }
   skip
 }
@@ -72,7 +72,8 @@ inline check_losses() {
 inline vote(me, senders) {
   voted_height[me] = height_of(tip[me]) + 1;
   senders = senders | BIT(me);
-  assert(!(IS_QUORUM(commits[next_block(me)], ALL) && IS_QUORUM(rival_commits[next_block(me)], ALL)));
+  is_forked = IS_QUORUM(commits[next_block(me)], ALL) && IS_QUORUM(rival_commits[next_block(me)], ALL);
+  assert(!is_forked);
   check_losses()
 }
 

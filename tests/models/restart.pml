@@ -1,5 +1,8 @@
-/* A restart with a lost vote log: restart.py. It checks agreement over several heights, and that a validator whose
-   disk was wiped never votes twice at a height above the first two.
+/* Restarts with lost vote logs: restart.py. It checks that the chain does not fork, and that a validator which notices
+   its loss abstains at every height at which it may have voted.
+
+   One validator that votes twice cannot fork four, so with LOST_LOGS the network suffers LOSSES losses in a row. The
+   next loss may come as soon as the previous restart check has ended, even while that validator still abstains.
 
    Each height is reduced to its commit votes: a validator votes once, for any block, and a quorum certifies. Only one
    height, chosen freely, has two blocks. That loses no fork, because a first fork has one height.
@@ -11,94 +14,209 @@
 #ifndef HEIGHTS
 #define HEIGHTS 5
 #endif
-#ifndef validators_at
-#define validators_at(height) (BIT(N) - 1)
+#ifndef LOSSES
+#define LOSSES 2
 #endif
-#ifndef FORGETFUL
-#define FORGETFUL 0 /* The validators are alike, so the first one loses its log, and the second is Byzantine. */
-#define LIAR 1
-#define CHOOSE_FAULTY
+#define ALL (BIT(N) - 1)
+#ifndef CHANGE_HEIGHT
+#define CHANGE_HEIGHT 0
+#define validators_at(height) ALL
+#define certifiers(height, block) ALL
+#define execute(height, block) skip
+#define FIRST_FORGETFUL BIT(0) /* The validators are alike, so the first loses its log, and the second is Byzantine. */
+#define CHOOSE_LIAR byzantine = BIT(1)
 #endif
 #define NEVER 255
+#define BLOCK 0
+#define RIVAL 1
 
 byte tip[N];
-byte floor[N];        /* `Replica._abstain_below` */
-byte voted_height[N]; /* The height of the latest vote in the vote log. */
-byte commits[HEIGHTS + 1];
-byte contested_height, rival_commits;
+byte floor[N];        /* `Replica._abstain_below`, or 0 once the validator has reached that height. */
+byte voted;           /* The validators whose log has a vote at the height after their tip. */
+byte open_height = 1; /* The lowest height without a certificate. Nobody can have voted above it. */
+byte open_commits;    /* The voters at that height, unless it is the contested one. */
+byte contested_height, contested_commits[2];
+hidden byte is_forked;
 
-#define is_certified(height) IS_QUORUM(commits[height], validators_at(height))
-#define has_rival_certificate IS_QUORUM(rival_commits, validators_at(contested_height))
-#define may_vote(me) ( \
-  tip[me] < HEIGHTS && HAS(validators_at(tip[me] + 1), me) && tip[me] + 1 >= floor[me] && voted_height[me] <= tip[me])
+#define is_certified(block) IS_QUORUM(contested_commits[block], certifiers(contested_height, block))
+#define has_reached_floor(me) (tip[me] + 1 >= floor[me])
+#define may_vote(me, block) ( \
+  tip[me] < HEIGHTS && HAS(certifiers(tip[me] + 1, block), me) && has_reached_floor(me) && !HAS(voted, me))
 
-inline vote(me, senders) {
-  voted_height[me] = tip[me] + 1;
-  senders = senders | BIT(me);
-  assert(!(is_certified(contested_height) && has_rival_certificate));
-  if /* Who signed a certified block matters no more, and forgetting it saves states. */
-  :: is_certified(tip[me] + 1) -> commits[tip[me] + 1] = BIT(N) - 1
+inline certify(block) {
+  execute(open_height, block);
+  open_height++;
+  open_commits = 0
+}
+
+inline vote_in_contest(me, block) {
+  voted = voted | BIT(me);
+  contested_commits[block] = contested_commits[block] | BIT(me);
+  is_forked = is_certified(BLOCK) && is_certified(RIVAL);
+  assert(!is_forked);
+  if
+  :: open_height == contested_height && is_certified(block) -> certify(block)
   :: else
   fi
 }
 
+/* At a height with one block, the validator votes at once. That saves states and hides no behaviour, because the
+   others may ignore the vote for as long as they like. */
+inline enter_height(me) {
+  voted = voted & ~BIT(me);
+  floor[me] = (has_reached_floor(me) -> 0 : floor[me]);
+  if
+  :: tip[me] + 1 != contested_height && may_vote(me, BLOCK) ->
+    voted = voted | BIT(me);
+    open_commits = open_commits | (tip[me] + 1 == open_height -> BIT(me) : 0);
+    if
+    :: IS_QUORUM(open_commits, certifiers(open_height, BLOCK)) -> certify(BLOCK)
+    :: else
+    fi
+  :: else
+  fi
+}
+
+/* The blocks are alike unless they choose the validators, so the first vote is never for the rival. */
+#define has_rival (contested_commits[BLOCK] != 0 || contested_height == CHANGE_HEIGHT)
+
 proctype Replica(byte me) {
   end: do
-  :: d_step { may_vote(me) -> vote(me, commits[tip[me] + 1]) }
-  :: d_step { may_vote(me) && tip[me] + 1 == contested_height -> vote(me, rival_commits) }
-  :: d_step { tip[me] < HEIGHTS && is_certified(tip[me] + 1) ->
-      tip[me]++;
-      voted_height[me] = (LOST_LOGS && me == FORGETFUL -> voted_height[me] : 0) /* An older vote matters no more. */
-    }
+  :: d_step { tip[me] + 1 == contested_height && may_vote(me, BLOCK) -> vote_in_contest(me, BLOCK) }
+  :: d_step { tip[me] + 1 == contested_height && has_rival && may_vote(me, RIVAL) -> vote_in_contest(me, RIVAL) }
+  :: d_step { tip[me] + 1 < open_height -> tip[me]++; enter_height(me) }
   od
 }
 
-/* node/consensus/restart.py. All answers arrive at once, because a later answer could only raise the floor. */
+#define FORGETFUL requester
+#define knows_set(height) ( \
+  validators_at(height) == validators_at(tip[FORGETFUL] + 1) || validators_at(height) == validators_at(tip[FORGETFUL] + 2))
+
+/* The guarantees have two conditions, which the code does not check. Each setting lifts one, and the chain then forks. */
+#ifndef OUTDATED_CHAIN /* The requester's chain names the validators of the second height above the reported tips. */
+#define OUTDATED_CHAIN 0
+#endif
+#ifndef LOSS_AFTER_UNNOTICED /* A validator that does not notice its loss is the one faulty validator from then on. */
+#define LOSS_AFTER_UNNOTICED 0
+#endif
+
+hidden byte peer, answers, holders, top, log_height, is_covered, is_founding, is_exempt, is_unnoticed;
+
+/* node/consensus/restart.py. All answers arrive at once, because a later answer could only raise the floor. Every peer
+   whose tip is at most `tip_max` answers, because fewer answers with the same highest tip give the same floor or none.
+   A Byzantine validator answers too, and reports nothing. */
+inline collect_answers() {
+  answers = 0; top = 0;
+  holders = BIT(FORGETFUL); /* The requester always counts itself. */
+  for (peer : 0 .. N - 1) {
+    if /* `verify_status` ignores a tip that an unknown set has signed. */
+    :: tip[peer] <= tip_max && (tip[peer] <= tip[FORGETFUL] || knows_set(tip[peer])) ->
+      answers = answers | BIT(peer);
+      holders = holders | (has_reached_floor(peer) -> BIT(peer) : 0); /* `Status.remembers` */
+      top = MAX(top, tip[peer])
+    :: else
+    fi
+  }
+  is_founding = IS_NEW_NETWORK(has_log, top, reported);
+  answers = (is_founding -> answers : holders)
+}
+
+inline judge() {
+  log_height = (has_log -> tip[FORGETFUL] : 0);
+  is_covered = reported <= log_height;
+  /* A network can look new in its first two heights, or later if another wiped validator completes the quorum. */
+  is_exempt = is_founding && (open_height <= 2 || !IS_QUORUM(holders, validators_at(1)));
+  if
+  :: (IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2))
+      && (OUTDATED_CHAIN || knows_set(top + 2))) ->
+    floor[FORGETFUL] = FLOOR(has_log, log_height, is_covered, top, reported);
+    has_log = has_log && is_covered; /* A stale log is as good as none. */
+    is_unnoticed = has_log || is_exempt;
+#ifndef FORKS_ONLY
+    assert(has_log || floor[FORGETFUL] > open_height || is_exempt)
+#endif
+  :: else -> floor[FORGETFUL] = NEVER; is_unnoticed = has_log
+  fi
+}
+
+/* Nobody asks for a tip after the last loss, so each validator catches up at once, to save states. It stops at the
+   contested height if it can still vote there. */
+inline catch_up() {
+  for (peer : 0 .. N - 1) {
+    do
+    :: losses == LOSSES && !HAS(byzantine, peer) && tip[peer] + 1 < open_height && (
+        tip[peer] + 1 != contested_height || HAS(voted, peer)) ->
+      tip[peer]++;
+      enter_height(peer)
+    :: else -> break
+    od
+  }
+}
+
 proctype Restart() {
   bool has_log;
-  byte forgotten_height, answers, peer, top, reported;
-  atomic {
-    forgotten_height = voted_height[FORGETFUL];
-    do
-    :: tip[FORGETFUL] > 0 -> tip[FORGETFUL]--
-    :: break
-    od;
-    if
-    :: has_log = false; voted_height[FORGETFUL] = 0 /* The disk was wiped, or only the chain was restored. */
-#ifdef OLDER_COPY
-    :: has_log = true; voted_height[FORGETFUL] = tip[FORGETFUL]
-#endif
-    fi;
-    /* The requester counts itself. A Byzantine validator answers too, and reports nothing. */
-    for (peer : 0 .. N - 1) {
+  byte losses, requester, reported, tip_max;
+  end: do
+  :: atomic {
+      losses < LOSSES ->
+      do
+      :: FORGETFUL < N - 1 -> FORGETFUL++
+      :: break
+      od;
       if
-      :: !HAS(byzantine, peer) -> answers = answers | BIT(peer); top = MAX(top, tip[peer])
-      :: peer != FORGETFUL
-      fi
+      :: !HAS(byzantine, FORGETFUL) && (losses > 0 || HAS(FIRST_FORGETFUL, FORGETFUL)) ->
+        if /* A peer may know the latest forgotten vote. */
+        :: reported = tip[FORGETFUL] + HAS(voted, FORGETFUL)
+        :: skip
+        fi;
+        do
+        :: tip[FORGETFUL] > 0 -> tip[FORGETFUL]--
+        :: break
+        od;
+        if
+        :: has_log = false /* The disk was wiped, or only the chain was restored. */
+#ifdef OLDER_COPY
+        :: has_log = true
+#endif
+        fi;
+        tip_max = tip[FORGETFUL];
+        do
+        :: tip_max + 1 < open_height -> tip_max++
+        :: break
+        od;
+        skip; /* Spin does not let a loop jump into a d_step. */
+        d_step {
+          collect_answers();
+          judge();
+          /* All floors beyond the bounds are alike. */
+          floor[FORGETFUL] = (floor[FORGETFUL] > HEIGHTS + 1 -> NEVER : floor[FORGETFUL]);
+          enter_height(FORGETFUL);
+          losses = (is_unnoticed && !LOSS_AFTER_UNNOTICED -> LOSSES : losses + 1);
+          catch_up();
+          has_log = false; reported = 0; tip_max = 0
+        }
+      :: else
+      fi;
+      FORGETFUL = 0
     }
-    if /* A peer may know the forgotten vote. */
-    :: reported = forgotten_height
-    :: skip
-    fi;
-    if
-    :: (IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2))) ->
-      floor[FORGETFUL] = FLOOR(has_log, voted_height[FORGETFUL], reported <= voted_height[FORGETFUL], top, reported);
-      assert(has_log || floor[FORGETFUL] > forgotten_height || (floor[FORGETFUL] == 1 && forgotten_height <= 2))
-    :: else -> floor[FORGETFUL] = NEVER
-    fi;
-    has_log = false; forgotten_height = 0; answers = 0; top = 0; reported = 0
-  }
+  od
 }
 
 init {
   byte me;
   atomic {
-    CHOOSE_FAULTY
-    byzantine = (BYZANTINE_COUNT -> BIT(LIAR) : 0);
-    select(contested_height : 1 .. HEIGHTS);
+    if
+    :: BYZANTINE_COUNT -> CHOOSE_LIAR
+    :: else
+    fi;
+    contested_height = HEIGHTS;
+    do
+    :: break
+    :: contested_height > 1 -> contested_height--
+    od;
     for (me : 0 .. N - 1) {
       if
-      :: !HAS(byzantine, me) -> run Replica(me)
+      :: !HAS(byzantine, me) -> enter_height(me); run Replica(me)
       :: else
       fi
     }

@@ -28,9 +28,15 @@ def copy_models(folder):
         shutil.copy(model, folder)
 
 
-def search(folder, model, settings, *, optimise=True):
-    """Visit every state of a model, or stop at the first violation. `settings` are the model's macros."""
+def search(folder, model, settings, *, optimise=True, edit=None):
+    """Visit every state of a model, or stop at the first violation.
+
+    `settings` are the model's macros. `edit` is a text in the models and its replacement.
+    """
     copy_models(folder)
+    if edit is not None:
+        (edited_model,) = (path for path in folder.glob("*.pml") if edit[0] in path.read_text())
+        edited_model.write_text(edited_model.read_text().replace(*edit))
     run(folder, "spin", *(f"-D{setting}" for setting in settings.split()), "-a", f"{model}.pml")
     options = ("-O1" if optimise else "-O0", "-w", "-DSAFETY", "-DNOREDUCE", f"-DMEMLIM={MEMORY_MB_MAX}")
     run(folder, "cc", *options, "-o", "pan", "pan.c")

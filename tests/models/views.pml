@@ -26,6 +26,14 @@ bool has_proposal; /* The blocks are alike, so block 1 is always proposed first.
 bool has_healed;
 Votes no_promise;
 
+#ifdef ALTERNATING_BLOCKS /* To keep four views small, each view has one possible block, and nobody skips a view. */
+#define explores_prepare(me, new_view, block) (new_view == promise[me].view && block == new_view % BLOCKS + 1)
+#define explores_view(me, new_view) (new_view == promise[me].view + 1)
+#else
+#define explores_prepare(me, new_view, block) true
+#define explores_view(me, new_view) true
+#endif
+
 inline persist(me) {
 #ifndef SEND_BEFORE_SYNC /* A seeded fault. */
   copy_votes(durable[me], promise[me]);
@@ -36,7 +44,7 @@ inline persist(me) {
 inline try_prepare(me, new_view, block) {
   check_justification(new_view, block);
   if
-  :: is_justified -> has_proposal = true; promise_prepare(me, new_view, block); persist(me)
+  :: is_justified && explores_prepare(me, new_view, block) -> has_proposal = true; promise_prepare(me, new_view, block); persist(me)
   :: else
   fi
 }
@@ -48,7 +56,7 @@ inline try_prepare(me, new_view, block) {
 #define STEPS_IN_VIEW(view) \
   :: d_step { may_prepare(me, view, 1) -> try_prepare(me, view, 1) } \
   :: d_step { has_proposal && may_prepare(me, view, 2) -> try_prepare(me, view, 2) } \
-  :: d_step { may_change_view(me, view) -> promise_view_change(me, view); persist(me) }
+  :: d_step { may_change_view(me, view) && explores_view(me, view) -> promise_view_change(me, view); persist(me) }
 
 proctype Replica(byte me) provided (!has_healed) {
   do
