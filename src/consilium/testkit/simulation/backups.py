@@ -33,7 +33,7 @@ def recovery_key(world: World, institution: Institution) -> Path:
 async def back_up(world: World, institution: Institution) -> None:
     """Take and verify a backup. The first one also chooses the target."""
     folder, key_file = str(institution.folder), recovery_key(world, institution)
-    if not key_file.exists():
+    if not institution.config().backup.target:
         target = str(backup_target(world, institution))
         await run_command(["backup", "init", folder, "--to", target, "--recovery-key", str(key_file)])
     await run_command(["backup", "create", folder, "--verify"])

@@ -36,6 +36,7 @@ from consilium.testkit.cluster.folder import NodeFolder, cluster_genesis, create
 from consilium.testkit.simulation.commands import run_command
 from consilium.testkit.simulation.declarations import DRAINED, Violation
 from consilium.testkit.simulation.disks import Disk, Space
+from consilium.testkit.simulation.facts import wait_for_rivals
 from consilium.testkit.simulation.loop import Process, simulated_loop
 from consilium.testkit.simulation.mesh import Switch
 from consilium.testkit.simulation.replacements import SETTINGS
@@ -308,6 +309,7 @@ class Network:
 
     async def jump(self, seconds: float) -> None:
         """Advance the clocks. If no fault is in effect, wait until every node has a block with the new time."""
+        await wait_for_rivals()
         simulated_loop().jump(seconds)
         time_ms = wall_ms()
         await asyncio.sleep(FAULT_PAUSE_S)

@@ -9,10 +9,9 @@ from typing import Final, Self
 from consilium.testkit.simulation.actions.filing import wait_for_batches
 from consilium.testkit.simulation.approvals import approve_proposal, resume_after_approvals
 from consilium.testkit.simulation.backups import (
-    Backups as Backups,
-    back_up as back_up,
+    Backups,
+    back_up,
     finish_repair,
-    recovery_key as recovery_key,
     renew_backups,
     replace_machines,
 )
