@@ -9,7 +9,7 @@ Let `top` be the highest reported height. A voter at height h had committed h - 
 committed h - 2, and two quorums share an honest validator. So no vote was cast above `top` + 2. (A node that lost
 data under-reports its height and is not counted.) A validator whose vote log is lost or stale abstains up to that
 height. One with an intact log resumes where it stopped, so a network that stopped as a whole restarts immediately.
-The argument fails if the requester's chain does not name the validators of `top` + 2 (README.md, "Invariants").
+The argument needs the validators of `top` + 2, so after a loss the node accepts a verdict only once it has `top`.
 docs/internals/consensus.md, "Restart" and "Recovery", describe what happens if more than f validators lose their logs.
 """
 

@@ -13,12 +13,6 @@ PROTOCOL_VERSION: Final = 2
 
 It increases if either changes, so that incompatible nodes do not connect.
 """
-TRANSPORT_BYTES_MAX: Final = 2 * 1024 * 1024
-"""The most bytes that aiohttp, TLS and asyncio may buffer for one WebSocket, in both directions together.
-
-Incoming data takes 512 KiB of unread frames and one further read of 256 KiB. Outgoing data takes 256 KiB between two
-waits for the writer, and 512 KiB in the TLS layer.
-"""
 
 
 @dataclass(frozen=True)
@@ -88,12 +82,3 @@ class MeshPolicy:
     def lane(self, lane: Lane) -> LanePolicy:
         """Return the limits of one channel."""
         return self.votes if lane is Lane.VOTES else self.bulk
-
-    def peer_bytes_max(self, message_bytes_max: int) -> int:
-        """Return the most memory that one peer can make this node use, given the maximum message size.
-
-        Each channel has an outbox, an inbox, transport buffers, and up to four messages: being split, waiting for
-        inbox space, being reassembled, and being handled.
-        """
-        queue_bytes = sum(lane.outbox_bytes_max + lane.inbox_bytes_max for lane in (self.votes, self.bulk))
-        return queue_bytes + len(Lane) * (4 * message_bytes_max + TRANSPORT_BYTES_MAX)

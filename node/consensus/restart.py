@@ -69,6 +69,7 @@ NONCE_BYTES: Final = 16
 RESPONSE_INTERVAL_S: Final = 0.05
 """The minimum time between two responses to the same peer."""
 
+_LOSSES: Final = (VoteLogState.STALE, VoteLogState.LOST)
 _log = structlog.get_logger("consilium.restart")
 
 
@@ -108,6 +109,7 @@ class Restart:
         self._response_received = asyncio.Event()
         self._grace_deadline_s: float | None = None
         self._founding_verdict: Verdict | None = None
+        self._has_noticed_loss = False
         self._answered_at: dict[bytes, float] = {}
         self.verdict: Verdict | None = None
         """The result of the check, or None while it is running."""
@@ -130,6 +132,8 @@ class Restart:
         context = self._executor.context
         if not self._validates or self._key not in context.validators:
             return ""
+        if self.verdict is None and self._has_noticed_loss:
+            return "its vote log was lost or stale: it must catch up and hear the current validators"
         if self.verdict is None:
             quorum = context.validators.quorum
             intact_count = sum(peer_status.has_vote_log for peer_status in self._answers.values())
@@ -183,7 +187,7 @@ class Restart:
             empty_vote_log = no_promise(check_result.floor, self._executor.context.generation)
             await asyncio.to_thread(self._persister.keep, empty_vote_log, no_known_batch)
         self._inbox.vote_from(check_result.floor)
-        if self._submitter is not None and check_result.memory in (VoteLogState.STALE, VoteLogState.LOST):
+        if self._submitter is not None and check_result.memory in _LOSSES:
             await self._report_lost_vote_log(check_result, self._submitter)
 
     # Sending status requests
@@ -248,6 +252,9 @@ class Restart:
         # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
         self._answers[self._key] = VerifiedStatus(status.header.height, self._current_votes(status.said))
         check_result = judge(self._vote_log, self._answers, self._executor.coming_validators())
+        self._has_noticed_loss |= check_result is not None and check_result.memory in _LOSSES
+        if check_result and check_result.memory in _LOSSES and status.header.height < check_result.top:
+            check_result = None  # The missing blocks may name other validators, which must answer too.
         if any(peer_status.votes for peer_status in self._answers.values()):
             return check_result
         # A quorum that knew no block and no vote from this validator is conclusive. Blocks decided during the grace
@@ -323,7 +330,11 @@ class Restart:
         """Return whether this node's vote log is reliable and its chain has reached that log's height."""
         if self.verdict is not None and self.verdict.memory is not VoteLogState.INTACT:
             return tip_height + 1 >= self.verdict.floor
-        return self._vote_log is not None and tip_height + 1 >= self._vote_log.height
+        return (
+            not self._has_noticed_loss
+            and self._vote_log is not None
+            and tip_height + 1 >= self._vote_log.height
+        )
 
     def _validator_index(self, store: ChainStore, key: bytes, height: int) -> int | None:
         """Return a validator's index at a height, or None if it is not in that height's set or the set is unknown."""

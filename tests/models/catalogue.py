@@ -148,6 +148,12 @@ PROGRESS_MUTANTS = [
 ]
 RESTART_MUTANTS = [
     Mutant(
+        "restarts from chains that lack a change of validators",
+        SET_CHANGE_WITH_LOSSES,
+        FORK,
+        settings="OUTDATED_CHAIN FORKS_ONLY",
+    ),
+    Mutant(
         "one silent height instead of two",
         TWO_LOSSES,
         FORK,
@@ -262,11 +268,5 @@ LIMITS = [
         "a Byzantine validator and a lost log", TWO_LOSSES, FORK, settings=f"{BYZANTINE} LOSSES=1 FORKS_ONLY"
     ),
     Mutant("a loss after an unnoticed loss", TWO_LOSSES, FORK, settings="LOSS_AFTER_UNNOTICED FORKS_ONLY"),
-    Mutant(
-        "restarts from chains that lack a change of validators",
-        SET_CHANGE_WITH_LOSSES,
-        FORK,
-        settings="OUTDATED_CHAIN FORKS_ONLY",
-    ),
     Mutant("a Byzantine witness", ONE_RECOVERY, UNREPORTED_LOSS, settings="BYZANTINE_WITNESS"),
 ]

@@ -92,8 +92,8 @@ proctype Replica(byte me) {
 #define knows_set(height) ( \
   validators_at(height) == validators_at(tip[FORGETFUL] + 1) || validators_at(height) == validators_at(tip[FORGETFUL] + 2))
 
-/* The guarantees have two conditions, which the code does not check. Each setting lifts one, and the chain then forks. */
-#ifndef OUTDATED_CHAIN /* The requester's chain names the validators of the second height above the reported tips. */
+/* Each of these settings lifts a rule or a condition, and the chain then forks. */
+#ifndef OUTDATED_CHAIN /* After a loss, the requester's chain must reach the reported tips. */
 #define OUTDATED_CHAIN 0
 #endif
 #ifndef LOSS_AFTER_UNNOTICED /* A validator that does not notice its loss is the one faulty validator from then on. */
@@ -128,7 +128,7 @@ inline judge() {
   is_exempt = is_founding && (open_height <= 2 || !IS_QUORUM(holders, validators_at(1)));
   if
   :: (IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2))
-      && (OUTDATED_CHAIN || knows_set(top + 2))) ->
+      && (OUTDATED_CHAIN || (has_log && is_covered) || tip[FORGETFUL] >= top)) ->
     floor[FORGETFUL] = FLOOR(has_log, log_height, is_covered, top, reported);
     has_log = has_log && is_covered; /* A stale log is as good as none. */
     is_unnoticed = has_log || is_exempt;

@@ -370,9 +370,22 @@ async def test_invalid_members_a_second_start_and_a_taken_port_raise_at_once(
         await net.node(2, listen=Address("127.0.0.1", node.mesh.port))
 
 
+TRANSPORT_BYTES_MAX = 2 * 1024 * 1024
+"""The most bytes that aiohttp, TLS and asyncio may buffer for one WebSocket, in both directions together.
+
+Incoming data takes 512 KiB of unread frames and one further read of 256 KiB. Outgoing data takes 256 KiB between two
+waits for the writer, and 512 KiB in the TLS layer.
+"""
+
+
 async def test_the_memory_bound_per_peer_has_the_expected_value() -> None:
-    policy = MeshPolicy()
-    assert policy.peer_bytes_max(4 << 20) == (4 + 4 + 32 + 8 + 2 * (16 + 2)) << 20
+    """A channel has two queues, transport buffers, and a message that is split, queued, reassembled and handled."""
+    lanes, message_bytes_max = (MeshPolicy().votes, MeshPolicy().bulk), 4 << 20
+    queue_bytes = sum(lane.outbox_bytes_max + lane.inbox_bytes_max for lane in lanes)
+    assert (
+        queue_bytes + len(Lane) * (4 * message_bytes_max + TRANSPORT_BYTES_MAX)
+        == (4 + 4 + 32 + 8 + 2 * (16 + 2)) << 20
+    )
 
 
 async def test_using_an_unstarted_mesh_raises_an_error() -> None:

@@ -194,13 +194,28 @@ async def test_two_validators_that_lost_their_vote_logs_do_not_vouch_for_each_ot
         await network.settle()
         assert network.released[:2] == [None, None]
         network.dead = set()
+        network.grow(5, 0, 1)
         await until(lambda: network.released[:2] == [10, 10])
+
+
+@pytest.mark.parametrize("vote_log", [None, no_promise(1)], ids=["lost", "stale"])
+async def test_after_a_loss_a_validator_needs_the_reported_blocks_that_could_change_the_validators(vote_log):
+    network = Network(height=2)
+    network.grow(3, 1, 2, 3)
+    network.promises = [vote_log, *[no_promise(6)] * 3]
+    async with asking(network, 0):
+        await asyncio.sleep(60)
+        assert network.released[0] is None
+        assert "must catch up" in network.restarts[0].silent
+        assert not network.restarts[0].remembers
+        network.grow(3, 0)
+        await until(lambda: network.released[0] == 8)
 
 
 @pytest.mark.usefixtures("impatient")
 async def test_a_restart_quorum_excludes_a_peer_until_its_chain_catches_up_with_its_vote_log() -> None:
     network = Network(height=2)
-    network.grow(4, 0, 2)
+    network.grow(4, 0, 2, 3)
     network.promises = [no_promise(7), no_promise(7), no_promise(7), None]
     network.dead = {2}
     async with asking(network, 3):

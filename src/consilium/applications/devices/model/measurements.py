@@ -145,7 +145,6 @@ KINDS: Final = (
     CLOTTING,
     SIGNAL,
 )
-BY_NAME: Final = {kind.name: kind for kind in KINDS}
 """The measurement types by the names that commands accept."""
 
 
