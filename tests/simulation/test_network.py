@@ -133,6 +133,19 @@ def test_hardened_members_can_use_every_feature(simulator, seed):
     assert {action.partition(".")[0] for action in report["pairs"]} >= {"hardening", *groups.split()}
 
 
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("seed", "groups"), [(7, "faults operations vaccination"), (10, "erasures prescription files")]
+)
+def test_a_seed_has_the_same_trace_in_a_new_process_and_after_other_stories(simulator, seed, groups):
+    options = f"--steps 40 --only {groups} --jobs 1 --shrink 0"
+    traces = simulator.report_of(f"--seeds {seed - 1}..{seed} {options}")["traces"]
+    report = report_of(f"scripts/simulate --network --seeds {seed} {options}")
+    assert report["overlapping_pairs"] > 0
+    assert report["traces"][str(seed)] == traces[str(seed)] != traces[str(seed - 1)]
+
+
 def test_the_fixed_seeds_reach_every_bundled_application():
     bundled = {path.parent.name for path in PROJECT.glob("src/consilium/applications/*/manifest.py")}
     assert {name for _, applications, _ in FIXED_SEEDS.values() for name in applications.split()} == bundled

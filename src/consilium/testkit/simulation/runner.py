@@ -32,7 +32,7 @@ from consilium.testkit.simulation.declarations import (
     When,
     load_catalogue,
 )
-from consilium.testkit.simulation.facts import Participant, is_contended, is_disturbed, wait_for_rivals
+from consilium.testkit.simulation.facts import Participant, is_contended, is_disturbed
 from consilium.testkit.simulation.generation import Round, generate, rounds_of, select_actions
 from consilium.testkit.simulation.logs import Logs
 from consilium.testkit.simulation.loop import BEGINS_S, SimulatedLoop, simulated_loop
@@ -130,12 +130,6 @@ def run_story(
     return run.outcome
 
 
-class _Network(Network):
-    async def jump(self, seconds: float) -> None:
-        await wait_for_rivals()
-        await super().jump(seconds)
-
-
 class _Run:
     def __init__(self, outcome: Outcome, catalogue: Catalogue, is_verbose: bool) -> None:
         self._catalogue = catalogue
@@ -155,7 +149,7 @@ class _Run:
             (action.founding_protocol or NEWEST_PROTOCOL for action in action_types), default=NEWEST_PROTOCOL
         )
         async with AsyncExitStack() as stack:
-            network = _Network(
+            network = Network(
                 folder, Random(f"links {outcome.seed} {outcome.attempt}"), self._on_error, protocol
             )
             http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()))
