@@ -31,10 +31,12 @@ EXCEPTIONS = {
         "applications/trials/client/__init__.py:_encrypt_batch",
         "client/signaling.py:say",
         "node/services/private_data/service.py:_check_when_referenced",
+        "testkit/simulation/approvals.py:resume_after_approvals",
     ),
     "The loop repeats no operation. It extends a pause while more work arrives.": (
         "ingest/queue/pipeline.py:_collect",
     ),
+    "The loop divides one simulated pause into strides.": ("testkit/simulation/loop.py:hurry",),
     "The attempts overlap, because a slow node is raced against the next one.": (
         "client/rpc/failover.py:answer",
     ),

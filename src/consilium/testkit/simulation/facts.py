@@ -6,15 +6,16 @@ so both orders are correct. If the revocation had ended before the read began, t
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final
 
+from consilium.runtime.retry import Retry
+
 Answer = bool | None
-TURN_POLL_S: Final = 0.02
+TURN_POLL: Final = Retry(first_s=0.02, max_s=0.1, within_s=900.0)
 
 
 @dataclass(eq=False)
@@ -85,8 +86,11 @@ async def wait_for_rivals() -> None:
     """Wait until the other actions have ended or wait too. Call this before the clocks jump."""
     if participant := _participant.get():
         participant.is_waiting = True
-        while not all(rival.is_waiting for rival in participant.rivals):  # noqa: ASYNC110 - the runner limits this
-            await asyncio.sleep(TURN_POLL_S)
+
+        async def are_all_waiting() -> bool:
+            return all(rival.is_waiting for rival in participant.rivals)
+
+        await TURN_POLL.poll(are_all_waiting)
         participant.is_waiting = False
         for rival in participant.rivals:
             rival.is_disturbed = True

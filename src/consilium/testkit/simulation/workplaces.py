@@ -105,11 +105,17 @@ def today(world: World) -> date:
 
 
 def staff_rule(
-    world: World, patient: str, readers: Collection[str], *, needs_all_categories: bool = False
+    world: World,
+    patient: str,
+    readers: Collection[str],
+    *,
+    needs_all_categories: bool = False,
+    other_jobs: Collection[str] = (),
 ) -> Callable[[Person], Answer]:
     """Return the rule for an item in an application's register, which only some employees read.
 
-    If the item could be in any category, a denial of any category withholds it.
+    If the item could be in any category, a denial of any category withholds it. The readers' colleagues with
+    `other_jobs` may receive it too, because another group has given them a role in the same application.
     """
     model = world.model
 
@@ -125,7 +131,13 @@ def staff_rule(
     def rule(reader: Person) -> Answer:
         # The manual does not say whether the denial of a whole institution reaches its registers.
         employer_may_read = None if is_denied(reader.institution) is not False else True
-        return all_of(reader.name in readers, negate(is_denied(reader.name)), employer_may_read)
+        employers = {name.partition("-")[0] for name in readers}
+        is_colleague = reader.institution in employers and reader.name.partition("-")[2] in other_jobs
+        return all_of(
+            None if is_colleague else reader.name in readers,
+            negate(is_denied(reader.name)),
+            employer_may_read,
+        )
 
     return rule
 

@@ -45,6 +45,7 @@ from consilium.testkit.simulation.world import DRAIN_POLL
 APP = "/apps/claims"
 PROVIDER, PAYERS = "North", ("South", "East")
 CLERK = employee(PROVIDER, "clerk")
+UNATTENDED_JOBS = ("biller", "assessor")
 CODES = ("99213", "80053")
 FUNDS = 100_000_00
 RETENTION_MS = 360 * DAY_MS
@@ -167,7 +168,9 @@ async def submit(world, marker, patient, payer, code, day, route):
     coverage = require(world.state(Coverages).get((patient, payer)))
     provider_key = world.institution(PROVIDER).wallet.point
     readers = (CLERK, employee(payer, "reviewer"))
-    staff_may_read = staff_rule(world, patient, readers, needs_all_categories=route == "an 837")
+    staff_may_read = staff_rule(
+        world, patient, readers, needs_all_categories=route == "an 837", other_jobs=UNATTENDED_JOBS
+    )
     await await_current_keys(world, payer)
     item = Item(
         marker,

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from consilium import sdk
 from consilium.applications.claims.tests import simulation as claims, x12_messages
-from consilium.applications.claims.tests.simulation import APP, CLERK, PAYERS, PROVIDER
+from consilium.applications.claims.tests.simulation import APP, CLERK, PAYERS, PROVIDER, UNATTENDED_JOBS
 from consilium.applications.visit.tests import simulation as visits
 from consilium.applications.visit.tests.simulation import DOCTOR, HOUR_MS
 from consilium.testkit.simulation.actions.filing import filing, read_as_colleague
@@ -102,7 +102,8 @@ def find(world, marker, period_ms):
 def service_rule(world, patient, is_self_paid, billed):
     """The doctor reads a visit's service. Only an insured visit reaches the clerk, and only a billed one the payer."""
     reviewers = [employee(payer, "reviewer") for payer in PAYERS]
-    staff_may_read = staff_rule(world, patient, [DOCTOR] if is_self_paid else [DOCTOR, CLERK, *reviewers])
+    readers, other_jobs = ([DOCTOR], ()) if is_self_paid else ([DOCTOR, CLERK, *reviewers], UNATTENDED_JOBS)
+    staff_may_read = staff_rule(world, patient, readers, other_jobs=other_jobs)
 
     def rule(reader):
         has_claim = billed.holds if reader.name in (patient, *reviewers) else True

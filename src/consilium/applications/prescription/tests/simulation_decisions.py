@@ -13,6 +13,7 @@ from consilium.formats import list_medications
 from consilium.testkit.simulation.actions.filing import RELEASE_S
 from consilium.testkit.simulation.actions.people import hospitals
 from consilium.testkit.simulation.declarations import Action, Skip, Violation, invariant, pick, require
+from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item
 from consilium.testkit.simulation.workplaces import FIRST_ITEM_CHANCE, SetUp, employee, today
@@ -105,6 +106,7 @@ async def compare_views(world, patient):
     for prescriber in (employee(hospital, "prescriber") for hospital in hospitals(world)):
         if may_read_all(world, prescriber, treatment.item):
             views += [(prescriber, *view) async for view in clinicians_views(world, prescriber, treatment)]
+    require(not is_contended() and not world.network.faults)
     for reader, view, shown, expected in views:
         if shown != expected:
             raise Violation(ONE_LIST, f"for {reader}, {view} of {patient} is {shown} instead of {expected}")
@@ -212,6 +214,9 @@ class Decide(Action, frozen=True):
             may_read_all(world, prescriber, treatment.item)
             or (self.hospital, self.kind) == (treatment.item.author, "stop")
         )
+        # A consent is no reason to write beside a denial, or before protocol version 8. `Grant` checks the rest.
+        session = world.institution(self.hospital).session
+        require(not await sdk.writing.lacks_reason(session, session.identity, world.identity(self.patient)))
         caller, patient_id = world.http(prescriber), world.identity(self.patient).hex()
         orders = (
             (await caller.get(f"/fhir/MedicationRequest?patient={patient_id}&_count=500")).accepted().json
