@@ -52,6 +52,14 @@ class Supervisor:
     def __init__(self) -> None:
         self._failures: dict[str, _Failure] = {}
         self._throttle = LogThrottle()
+        self._is_stopping = False
+
+    def stop_restarting(self) -> None:
+        """Let tasks end if they fail. Call this before you cancel them.
+
+        A task that fails while it is being cancelled raises its own error, which hides the cancellation.
+        """
+        self._is_stopping = True
 
     def status(self) -> list[dict[str, Any]]:
         """Return the failing components with their reason and duration, for `NodeApi.status`."""
@@ -104,6 +112,8 @@ class Supervisor:
                     self.record_failure(component, cause, wait_s)
                 finally:
                     recovery_timer.cancel()
+                if self._is_stopping:
+                    return
                 await asyncio.sleep(wait_s)
 
     @contextlib.contextmanager

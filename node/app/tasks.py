@@ -80,6 +80,7 @@ class Tasks:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
             self._resources.custody.vault.interrupt()
+            self._supervisor.stop_restarting()
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

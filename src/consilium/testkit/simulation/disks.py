@@ -62,8 +62,8 @@ class Disk:
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self.space = Space()
-        self.has_failed = False
-        """Whether a write of the node's latest run has failed. Its later writes then fail too, as LevelDB's do."""
+        self.failed_stores: list[str] = []
+        """The stores that have refused a write in the node's latest run. Like LevelDB, they refuse later ones."""
         self.stores: dict[str, MemoryKV] = {}
         """The chain, the vault and the shares of the node's latest run."""
 
@@ -75,18 +75,21 @@ class Disk:
     def open(self, config: Config, owner: bytes, stack: ExitStack) -> Stores:
         """Load the stores from the node's folder. Closing `stack` writes them back."""
         files = open_stores(config, owner, stack)
-        self.has_failed, require_space = False, partial(self._require_space, config.data_dir)
+        self.failed_stores.clear()
         for name, store in (("chain", files.chain), ("vault", files.vault), ("shares", files.shares)):
+            require_space = partial(self._require_space, config.data_dir / name)
             self.stores[name] = _Store(dict(store.iterate(b"")), require_space)
             stack.callback(self._write_back, self.stores[name], store)
-        vote_log, saved_votes = _VoteLog(require_space), files.promises.load()
+        vote_log = _VoteLog(partial(self._require_space, config.data_dir / "promise"))
+        saved_votes = files.promises.load()
         vote_log.votes, vote_log.proposals = saved_votes.votes, dict(saved_votes.proposals)
         stack.callback(_write_votes, vote_log, files.promises)
         return Stores(self.stores["chain"], vote_log, self.stores["vault"], self.stores["shares"])
 
     def _require_space(self, folder: Path) -> None:
-        if self.has_failed or not self.space.take():
-            self.has_failed = True
+        if folder.name not in self.failed_stores and not self.space.take():
+            self.failed_stores.append(folder.name)
+        if folder.name in self.failed_stores:
             raise disk_errors.failed(folder, "writing", OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
 
     def _write_back(self, memory: MemoryKV, store: KeyValue) -> None:

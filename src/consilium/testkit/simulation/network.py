@@ -179,7 +179,7 @@ class Institution:
     def _report_exit(self, process: Process, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None and not process.is_killed:
             code = error.code if isinstance(error, Refused | StoreFailed) else ""
-            if code == "store.full" and self.disk.has_failed:
+            if code == "store.full" and self.disk.failed_stores:
                 return
             self._network.on_error(f"{process.name} exited:\n{''.join(traceback.format_exception(error))}")
 
@@ -280,7 +280,7 @@ class Network:
         for member in self.members:
             member.disk.space.remaining_writes = member.database_space.remaining_writes = None
         for member in self.members:
-            if member.node is not None and (member.disk.has_failed or not member.has_node):
+            if member.node is not None and (member.disk.failed_stores or not member.has_node):
                 await member.node.stop()
         stopped_members = [member for member in self.members if not member.has_node]
         await asyncio.gather(*(member.start_node() for member in stopped_members))

@@ -59,6 +59,24 @@ async def test_a_temporary_disk_read_error_is_not_an_inconsistency() -> None:
     task.cancel()
 
 
+async def test_a_task_that_fails_while_the_node_stops_is_not_restarted() -> None:
+    supervisor, part = Supervisor(), Part()
+
+    async def run() -> None:
+        if part.works.is_set():
+            await part.run()
+        try:
+            await part.run()
+        finally:
+            raise Refused("vault.unavailable", "the disk is full")
+
+    task = asyncio.create_task(supervisor.supervise("release reporter", run))
+    await part.works.wait()
+    supervisor.stop_restarting()
+    task.cancel()
+    await asyncio.wait_for(task, TIMEOUT_S)
+
+
 async def test_a_task_that_may_finish_is_not_restarted() -> None:
     async def run() -> None: ...
 

@@ -6,6 +6,8 @@ The general checks then show that nothing was acknowledged without being stored,
 from __future__ import annotations
 
 import sqlite3
+from contextlib import suppress
+from functools import partial
 from random import Random
 from typing import Final, Self
 from unittest.mock import patch
@@ -13,6 +15,7 @@ from unittest.mock import patch
 import sqlalchemy as sa
 
 from consilium.database.backends import SqliteBackend
+from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.actions import faults
 from consilium.testkit.simulation.chains import commit_transaction, expect_one_chain
 from consilium.testkit.simulation.declarations import (
@@ -23,7 +26,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
-from consilium.testkit.simulation.network import START_POLL
+from consilium.testkit.simulation.network import HEALTH_POLL, Institution
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.2
@@ -87,13 +90,17 @@ class FreeSpace(faults.Heal, frozen=True):
         world.network.events.add("after a full disk")
 
 
+async def _has_reacted(member: Institution) -> bool:
+    if member.has_node and {"vault", "shares"}.issuperset(member.disk.failed_stores):
+        with suppress(Refused):  # The node may be stopping.
+            return "store.full" in str(await member.rpc.status())
+    return not member.has_node
+
+
 @invariant("step")
-async def a_node_stops_after_a_failed_write(world: World) -> None:
-    """Check that no node keeps running once one of its stores has refused a write."""
+async def no_node_ignores_a_failed_write(world: World) -> None:
+    """Check that a node stops if it cannot store blocks or votes, and warns if it cannot store records or shares."""
     for member in world.network.members:
-        if member.disk.has_failed:
-            async for _ in START_POLL.schedule():
-                if not member.has_node:
-                    break
-            else:
-                raise Violation(NOTHING_LOST, f"{member.name}'s node keeps running although its disk is full")
+        if member.disk.failed_stores and not await HEALTH_POLL.poll(partial(_has_reacted, member)):
+            stores = " and ".join(member.disk.failed_stores)
+            raise Violation(NOTHING_LOST, f"{member.name}'s node ignores the failed writes to its {stores}")

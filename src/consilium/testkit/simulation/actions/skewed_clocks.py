@@ -14,8 +14,8 @@ from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.2
 CORRECT_TIME: Final = "one wrong clock does not change the network's time"
-ERRORS_S: Final = {"machine": (5, 45), "node": (600, 8 * 3_600, 40 * 86_400)}
-"""A node corrects its time with its peers' clocks. A gateway does not, so a whole machine has only small errors."""
+ERRORS_S: Final = {"machine": (5, 45, 120), "node": (600, 8 * 3_600, 40 * 86_400)}
+"""A node corrects its time with its peers' clocks. A gateway does not, and nodes allow it five minutes."""
 TOLERANCE_MS: Final = 2_000
 REPORT_POLL: Final = Retry(first_s=0.5, max_s=1.0, within_s=3 * ASK_EVERY_S)
 SKEWED: Final = "wrong clock"
