@@ -85,13 +85,21 @@ async def test_records_from_sparse_sources_meet_every_observation_profile_that_i
     assert set(SERVED.profiles["Observation"]) <= profiles
 
 
-async def test_the_portals_notes_and_uploads_meet_their_profiles(us_core_validator):
+async def test_the_portals_records_meet_their_profiles(us_core_validator):
+    await asyncio.to_thread(portal_build.install)
     script = tools.HERE.parent / "web" / "portal_records.ts"
     output = await asyncio.to_thread(subprocess.check_output, [portal_build.node(), script], timeout=120)
     row = RuleRow(Rule("schedule"), {"name": "Colonoscopy", "codes": "snomed|73761001"})
     records = [*json.loads(output), screening.proposal_of("item", row, bytes(16), date(2027, 1, 31))]
     records.append(json.loads(encode(applied(read(EXAMPLES / "type-2-diabetes.json")))))
-    assert {record["resourceType"] for record in records} == {"CarePlan", "DocumentReference", "Observation"}
+    assert {record["resourceType"] for record in records} == {
+        "AllergyIntolerance",
+        "CarePlan",
+        "Condition",
+        "DocumentReference",
+        "Observation",
+        "ServiceRequest",
+    }
     for record in records:
         errors, _ = await us_core.errors_of(us_core_validator, json.dumps(record))
         assert not errors, record

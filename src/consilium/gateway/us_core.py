@@ -39,7 +39,7 @@ _US_CORE_PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
 _CAVEAT: Final = (
     "Records that the server converts from HL7 v2 or C-CDA, or that its portal writes, meet these profiles unless "
     "their source has an error. The server neither checks nor changes records that arrive as FHIR, and adds no "
-    "meta.profile."
+    "meta.profile. A smoking status that is corrected or not final keeps that status, which its profile forbids."
 )
 
 SERVED: Final = DeclaredCapabilities(

@@ -36,7 +36,16 @@ from tests.unit.ingest.correction_cases import MemoryChart, adt, note
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.readers.hl7v2.converting import Converted
 from tests.unit.ingest.sources import NORA, Sources, hl7
-from tests.unit.ingest.us_core_cases import DIASTOLIC, ORDINARY_MESSAGES, SPARSE_FILES, SUMMARY, obx, vitals
+from tests.unit.ingest.us_core_cases import (
+    DIASTOLIC,
+    OLD_SMOKING_STATUS,
+    ORDINARY_MESSAGES,
+    SPARSE_FILES,
+    SUMMARY,
+    WARD_ROUND,
+    obx,
+    vitals,
+)
 
 REPLACED_NOTE = [note(5, "First"), note(6, "Second", "T10", "^^55013", "^^55012")]
 CONVERT_AS_RELEASED = """
@@ -357,3 +366,38 @@ async def test_later_messages_over_mllp_supersede_a_note_and_change_half_of_a_pa
     await sources.mllp(vitals(8, obx(DIASTOLIC, 92, "W")))
     assert await current(sources, "Observation") == []
     assert len(ReviewQueue(sources.database).page()) == 1
+
+
+def test_a_ward_round_pairs_pressures_by_posture_and_has_no_laboratory_result():
+    resources = MemoryChart(WARD_ROUND).resources()
+    panels = [resource["component"] for resource in resources if "component" in resource]
+    assert sorted([half["valueQuantity"]["value"] for half in panel] for panel in panels) == [
+        [100, 60],
+        [130, 85],
+    ]
+    assert not any(code(resource.get("category")) & {"LAB", "laboratory"} for resource in resources)
+    assert {"text": "Welder"} in [resource.get("valueCodeableConcept") for resource in resources]
+    assert "/min" in [resource.get("valueQuantity", {}).get("code") for resource in resources]
+
+
+def test_a_smoking_status_of_ccda_1_1_has_the_code_that_clients_search_for():
+    (status,) = MemoryChart(OLD_SMOKING_STATUS).resources("Observation")
+    assert code(status["code"]) == {"ASSERTION", "72166-2"}
+
+
+@pytest.mark.integration
+@pytest.mark.extended
+@pytest.mark.parametrize("is_repaired", [False, True])
+@pytest.mark.parametrize("file", [WARD_ROUND, OLD_SMOKING_STATUS], ids=["HL7 v2", "C-CDA"])
+async def test_a_value_in_a_new_form_continues_the_record_of_a_release(sources, file, is_repaired):
+    file = file.replace('root="1.2.276.0.99999.1" extension="K-4711"', 'root="1.2.3.4" extension="A-100-77"')
+    await import_as_released(sources, [file])
+    counts = counts_of(await current(sources, "Observation"))
+    if is_repaired:
+        await repair(sources)
+        repaired, expected = await current(sources, "Observation"), MemoryChart(file).resources("Observation")
+        for name in ("code", "category", "valueCodeableConcept"):
+            assert all(result.get(name) in [other.get(name) for other in expected] for result in repaired)
+    await sources.file(file.replace("|P|2.5.1", "b|P|2.5.1").replace("20220105120000", "20230105120000"))
+    assert counts_of(await current(sources, "Observation")) == counts
+    assert ReviewQueue(sources.database).page() == []

@@ -55,8 +55,35 @@ ORDINARY_MESSAGES = [
     pressure(3),
     hl7("MDM^T02", 4, f"TXA|1|DS{'|' * 10}D1|||||AU", "OBX|1|TX|DS||Went home well.||||||F"),
 ]
+WARD_ROUND = vitals(
+    7,
+    obx("8459-0^Systolic sitting^LN", 130),
+    obx("8460-8^Systolic standing^LN", 100),
+    obx("8454-1^Diastolic standing^LN", 60),
+    obx("8453-3^Diastolic sitting^LN", 85),
+    obx(SYSTOLIC, 90),
+    obx(DIASTOLIC, "palpated", unit="", kind="ST"),
+    obx("RR^Respiration^L^9279-1^^LN", 16, unit="br/min"),
+    obx("72514-3^Pain^LN", 3, unit=""),
+    obx("82810-3^Pregnant^LN", "No", unit="", kind="ST"),
+    obx("11341-5^Occupation^LN", "Welder", unit="", kind="ST"),
+)
+OLD_SMOKING_STATUS = document(
+    [
+        section(
+            "2.17",
+            "29762-2",
+            "History",
+            f"""<entry><observation classCode="OBS" moodCode="EVN"><templateId root="{ROOT}.10.20.22.4.78"/>
+<code code="ASSERTION" codeSystem="{ROOT}.5.4"/><statusCode code="completed"/><effectiveTime value="20220105"/>
+<value xsi:type="CD" code="8517006" codeSystem="{ROOT}.6.96"/></observation></entry>""",
+        )
+    ]
+)
 _UNKNOWN = 'xsi:type="CD" nullFlavor="UNK"'
 SPARSE_FILES = [
+    WARD_ROUND,
+    OLD_SMOKING_STATUS,
     "MSH|^~\\&|A|B|C|D|20260310||ADT^A04|1|P|2.5.1\rPID|1||7\rPV1|1|O" + "|" * 17 + "V1\r",
     hl7("ADT^A08", 1, name="^^^^Dr").replace(
         "19810412|F", "19810412|F||2106-3^White~2108-9^European~X^Local"

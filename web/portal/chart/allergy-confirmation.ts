@@ -29,7 +29,7 @@ function openReport({ entries }: PortalItem): PortalEntry | undefined {
 }
 
 /** The confirmation of a sensitive report has the report's labels, or is restricted if the report has none. */
-function confirmationOf({ shift, patient }: ChartPage, { resource, categories }: SourceRecord, criticality: string): object {
+export function confirmationOf({ shift, patient }: ChartPage, { resource, categories }: SourceRecord, criticality: string): object {
   const labels = objects(object(resource.meta).security);
   return {
     resourceType: "AllergyIntolerance", identifier: newIdentifier(),

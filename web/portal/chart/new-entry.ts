@@ -31,7 +31,7 @@ const textField = (name: string, optional = false): Field => ({ name, label: t(`
 const choiceField = (name: string, type: "select" | "radios", codes: string[], value?: string): Field =>
   ({ name, type, value, label: t(`entry.${name}`), choices: codes.map((code) => ({ value: code, label: t(`entry.${name}.${code}`) })) });
 
-const KINDS: Record<string, EntryKind> = {
+export const KINDS: Record<string, EntryKind> = {
   order: {
     fields: ({ test, recipient }, recipients) => [choiceField("test", "select", [...TESTS, "other"]), ...(test === "other" ? [textField("service")] : []),
       choiceField("priority", "radios", ["routine", "urgent"], "routine"), textField("reason", true),

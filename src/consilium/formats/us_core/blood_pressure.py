@@ -25,6 +25,11 @@ HALVES: Final = (SYSTOLIC, DIASTOLIC)
 CODES: Final = codes_of(SYSTOLIC) | codes_of(DIASTOLIC)
 """Every code that a half may have."""
 
+_POSTURES: Final = {
+    **dict.fromkeys(("8459-0", "8453-3"), "sitting"),
+    **dict.fromkeys(("8460-8", "8454-1"), "standing"),
+    **dict.fromkeys(("8461-6", "8455-8"), "supine"),
+}
 _COMPONENT_ELEMENTS: Final = ("code", "value", "dataAbsentReason", "interpretation", "referenceRange")
 _LISTS: Final = ("identifier", "note", "performer")
 """The elements in which a panel has the members of both halves."""
@@ -52,14 +57,16 @@ def components_of(observation: Mapping[str, Any]) -> dict[str, Json]:
 def pairs(observations: Mapping[_Key, Json]) -> Iterator[tuple[_Key, _Key]]:
     """Yield the keys of each systolic and diastolic Observation that form one measurement.
 
-    The Observations must come from one order or organizer, in the source's order. If one time has several
-    measurements, the first systolic value belongs to the first diastolic value, and so on.
+    The Observations must come from one order or organizer, in the source's order. If one time and posture has
+    several measurements, the first systolic value belongs to the first diastolic value, and so on.
     """
     keys_by_time: dict[str, dict[str, list[_Key]]] = {}
     for key, observation in observations.items():
         if (half := half_of(observation)) and observation.get("status") in _STATUSES:
-            time = repr([value for name, value in observation.items() if name.startswith("effective")])
-            keys_by_time.setdefault(time, {SYSTOLIC: [], DIASTOLIC: []})[half].append(key)
+            time = [value for name, value in observation.items() if name.startswith("effective")]
+            keys_by_time.setdefault(
+                repr((time, sorted(_postures(observation)))), {SYSTOLIC: [], DIASTOLIC: []}
+            )[half].append(key)
     for keys in keys_by_time.values():
         if len(keys[SYSTOLIC]) == len(keys[DIASTOLIC]):
             for systolic_key, diastolic_key in zip(keys[SYSTOLIC], keys[DIASTOLIC], strict=True):
@@ -102,8 +109,22 @@ def with_half(stored_panel: Json, code: str, half: Json | None) -> Json:
     }
 
 
+def has_posture_of(stored_panel: Json, half: Json) -> bool:
+    """Return False if the codes of a panel and of a half name different postures, such as sitting and standing."""
+    return len(_postures(half, *components_of(stored_panel).values())) <= 1
+
+
+def _postures(*halves: Json) -> set[str]:
+    return {_POSTURES[code] for half in halves for code in values.code(half.get("code")) if code in _POSTURES}
+
+
 def _agree(systolic: Json, diastolic: Json) -> bool:
-    """Return whether two halves have the same method, site, labels and so on, as far as both state them."""
+    """Return whether two halves have the same method, site, labels and so on, as far as both state them.
+
+    A panel cannot hold a value that is not a quantity, such as `palpated`.
+    """
+    if any(name.startswith("value") and name != "valueQuantity" for name in (*systolic, *diastolic)):
+        return False
     first, second = _shared(systolic), _shared(diastolic)
     return all(first[name] == second[name] for name in (first.keys() & second.keys()) - _MAY_DIFFER)
 

@@ -42,6 +42,12 @@ def completed(resource: Mapping[str, Any]) -> Json:
     return fields
 
 
+def is_social_history(observation: Mapping[str, Any]) -> bool:
+    """Return whether an Observation belongs to one of the profiles of social history, whose value is a concept."""
+    codes = values.codes(observation.get("code"))
+    return any((LOINC, code) in codes for code in (*_TIMED_HISTORY, _OCCUPATION))
+
+
 def _require_time(fields: Json, name: str) -> None:
     if not has_choice(fields, name):
         fields[f"_{name}DateTime"] = unknown()
@@ -122,7 +128,7 @@ def _observation(fields: Json) -> None:
     fields.clear()
     fields |= normalised_fields
     codes = {code for system, code in values.codes(fields.get("code")) if system == LOINC}
-    if not codes.isdisjoint((*_TIMED_HISTORY, _OCCUPATION)):
+    if is_social_history(fields):
         _social_history(fields, is_timed=not codes.isdisjoint(_TIMED_HISTORY))
     elif 0 < len(fields.get("effectiveDateTime", "")) < _DAY_CHARS:  # us-core-1 and vs-1
         month_or_year = fields.pop("effectiveDateTime")
@@ -153,6 +159,8 @@ def _social_history(fields: Json, *, is_timed: bool) -> None:
         fields["category"] = [*fields.get("category", ()), category]
     if is_timed:
         _require_point_in_time(fields)
+    if "valueString" in fields:
+        fields["valueCodeableConcept"] = {"text": fields.pop("valueString")}
     if not has_choice(fields, "value"):
         # These profiles require a value, so the reason for its absence takes its place.
         fields["valueCodeableConcept"] = fields.pop("dataAbsentReason", absent_value()["dataAbsentReason"])

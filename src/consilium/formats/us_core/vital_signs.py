@@ -50,6 +50,7 @@ _PROFILES_BY_CODE: Final = {
     code: profile for profile in _PROFILES for code in (profile.codes[0], *profile.synonyms)
 }
 """2708-6 alone is not listed, because a laboratory reports the saturation of a blood sample under it."""
+CODES: Final = frozenset(_PROFILES_BY_CODE)
 _SYSTEMS: Final = ("", LOINC, "http://snomed.info/sct")
 _EXACT_FACTORS: Final = {
     "m": (Decimal(100), "cm", "cm"),
@@ -58,7 +59,8 @@ _EXACT_FACTORS: Final = {
     "[oz_av]": (Decimal("0.0625"), "[lb_av]", "lb"),
 }
 """The units that no profile allows, each with its factor and the code and name of the allowed unit."""
-_SPELLINGS: Final = {"[in_us]": "[in_i]", "degf": "[degF]", "rpm": "/min", "permin": "/min"}
+_SPELLINGS: Final = {"[in_us]": "[in_i]", "degf": "[degF]"}
+_PER_MINUTE: Final = re.compile(r"rpm|(?:b|br|beats?|breaths?|resps?|respirations)?(?:/|per)min(?:ute)?")
 _ANNOTATION: Final = re.compile(r"\{[^{}]*\}")
 _PRESSURES: Final = re.compile(r"(\d{2,3}) ?/ ?(\d{1,3}) ?(mm ?\[?Hg\]?)?", re.ASCII | re.IGNORECASE)
 
@@ -122,7 +124,8 @@ def _quantity(quantity: Json, profile: _Profile, *, may_convert: bool) -> Json |
     if not written_unit and profile.codes == (_BMI,):  # The index is defined in this one unit.
         written_unit = profile.units[0]
     plain_unit = _ANNOTATION.sub("", written_unit)
-    unit = _SPELLINGS.get(plain_unit.lower().replace(" ", "")) or ucum(plain_unit)
+    spelling = plain_unit.lower().replace(" ", "")
+    unit = "/min" if _PER_MINUTE.fullmatch(spelling) else _SPELLINGS.get(spelling) or ucum(plain_unit)
     if unit in profile.units:
         return {"unit": written_unit, **quantity, "system": UCUM, "code": unit}
     factor, allowed_unit, name = _EXACT_FACTORS.get(unit, (Decimal(1), "", ""))

@@ -15,7 +15,7 @@ import msgspec
 
 from consilium.formats.us_core import blood_pressure
 from consilium.formats.us_core.missing_data import Json
-from consilium.formats.us_core.vital_signs import DIASTOLIC, PANEL, SYSTOLIC
+from consilium.formats.us_core.vital_signs import DIASTOLIC, PANEL, SYSTOLIC, codes_of
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.record_index import RecordIndex, Versions
 from consilium.ingest.matching.retimed_corrections import last_stated
@@ -54,13 +54,20 @@ class PressureCodes:
     """Tells panels and halves apart by the hashed codes in their fingerprints."""
 
     def __init__(self, fingerprinter: Fingerprinter) -> None:
-        self._hashes = {code: fingerprinter.mark("concept", code) for code in (PANEL, SYSTOLIC, DIASTOLIC)}
+        # An earlier release's half has only its sender's code, such as the one for a sitting pressure.
+        self._codes_by_hash = {fingerprinter.mark("concept", PANEL): PANEL} | {
+            fingerprinter.mark("concept", code): half
+            for half in (SYSTOLIC, DIASTOLIC)
+            for code in codes_of(half)
+        }
 
     def of(self, version: RecordFingerprint | None) -> str:
         """Return PANEL, SYSTOLIC or DIASTOLIC, or an empty string for any other resource."""
         if version is None or version.kind != "Observation":
             return ""
-        return next((code for code, code_hash in self._hashes.items() if code_hash in version.concept), "")
+        return next(
+            (code for code_hash, code in self._codes_by_hash.items() if code_hash in version.concept), ""
+        )
 
 
 class BloodPressures:
@@ -103,6 +110,7 @@ class BloodPressures:
                 if versions[-1].name not in own_names
                 and (not versions[-1].withdrawal or versions[-1].stage is Stage.RETRACTED)
             ]
+            halves = [pair for pair in halves if blood_pressure.has_posture_of(panel, pair[1] or {})]
             if same := [
                 versions for versions, half in halves if half and statement.includes(statement_of(half))
             ]:
@@ -130,6 +138,7 @@ class BloodPressures:
         is_correction = bool(new.key) and new.stage is Stage.CORRECTED
         candidates = self._of_time(new, PANEL) or (self._of_report(new.group) if is_correction else [])
         panels = self._panels(versions for versions in candidates if versions[-1].source != new.source)
+        panels = [pair for pair in panels if blood_pressure.has_posture_of(pair[1], half)]
         for stored, panel in panels:
             if statement_of(panel).includes(statement_of(half)) and not is_correction:
                 return Match(panel=stored)

@@ -17,6 +17,7 @@ import msgspec
 from consilium.client.operations.records.copies import in_one_form
 from consilium.formats.fhir import values
 from consilium.formats.us_core import blood_pressure, vital_signs
+from consilium.formats.us_core.profiles import is_social_history
 
 ALLERGY: Final = "AllergyIntolerance"
 RESULTS: Final = frozenset({"Observation", "DiagnosticReport"})
@@ -173,6 +174,8 @@ def _value(result: Mapping[str, Any]) -> list[Any]:
             unit = str(value.get("unit") or value.get("code") or "").casefold()
             return [_number(value.get("value")), value.get("comparator"), unit]
         if name == "valueCodeableConcept":
+            if isinstance(value, Mapping) and value.keys() == {"text"} and is_social_history(result):
+                return [value["text"]]  # An earlier release stored this value as a string.
             statement = _concept(value)
             if any(code.startswith(_ABSENT_REASONS) for code in statement.codes):
                 return []

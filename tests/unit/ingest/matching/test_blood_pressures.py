@@ -59,6 +59,11 @@ CASES = {
         ["128", "82"],
         [],
     ),
+    "a correction in another posture": (
+        [vitals(1, obx("8459-0^^LN", 128), obx("8453-3^^LN", 82)), vitals(2, obx("8454-1^^LN", 60, "C"))],
+        ["128/82", "60"],
+        [],
+    ),
     "one text": ([vitals(1, obx("85354-9^BP^LN", "128/82", kind="ST"))], ["128/82"], []),
     "a ratio": ([vitals(1, obx("55284-4^BP^LN", "^128^/^82", kind="SN"))], ["128/82"], []),
     "a corrected pair": ([pressure(1), pressure(2, 130, 85, "C")], ["130/85"], []),

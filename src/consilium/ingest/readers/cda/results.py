@@ -10,6 +10,7 @@ import msgspec
 
 from consilium.formats.fhir import display
 from consilium.formats.us_core.categories import report_categories
+from consilium.formats.us_core.missing_data import LOINC
 from consilium.ingest.readers.cda import quantities, statements
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError, Result
 from consilium.ingest.readers.cda.concepts import (
@@ -40,6 +41,7 @@ _STATUSES: Final = {
     "cancelled": "cancelled",
     "nullified": "entered-in-error",
 }
+_SMOKING_STATUS: Final = statements.templates(ccda="78")
 _LIMIT_SIGNS: Final = (("from", "low"), ("up to", "high"))
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 
@@ -89,6 +91,13 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
     # If an observation has neither an id nor a value, only its text tells it from others.
     identifying_text = entry_text if is_empty and not resource["identifier"] else None
     converted_fields = {name: resource[name] for name in ("category", "referenceRange")}
+    if (
+        node.templates & _SMOKING_STATUS
+        and node.child("code").peek("code") == "ASSERTION"
+        and not time_fields.get("effectivePeriod")
+    ):
+        # C-CDA 1.1 names a smoking status only by its template. US Core's code means the status at one moment.
+        converted_fields["code"] = code | {"coding": [*code["coding"], {"system": LOINC, "code": "72166-2"}]}
     if not resource["identifier"]:
         resource |= _identifying_fields(node, category, resource["referenceRange"])
     reference = builder.add(

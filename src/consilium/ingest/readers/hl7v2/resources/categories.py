@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
+from consilium.formats.us_core import vital_signs
 from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, kind_of
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
@@ -26,24 +27,9 @@ _SPECIALTIES: Final = {
     **dict.fromkeys(("CP", "PAT", "SP"), "pathology"),
     **dict.fromkeys(("CTH", "CUS", "EC"), "cardiology"),
 }
-_VITAL_SIGNS: Final = frozenset(
-    {
-        *(
-            "85353-1",
-            "9279-1",
-            "8867-4",
-            "2708-6",
-            "59408-5",
-            "8310-5",
-            "8302-2",
-            "9843-4",
-            "29463-7",
-            "3141-9",
-        ),
-        *("39156-5", "85354-9", "55284-4", "8480-6", "8462-4", "8478-0"),
-    }
-)
-"""The LOINC codes of vital signs."""
+_VITAL_SIGNS: Final = vital_signs.CODES | {"85353-1", "2708-6", "8478-0"}
+"""The codes of vital signs."""
+_VITAL_SIGN_ORDERS: Final = ("85353-1", "8716-3", "34565-2", "74728-7")
 _MODALITIES: Final = ("CR", "DX", "MG", "MR", "MRI", "NM", "PET", "RF", "US", "XA", "XR")
 _RADIOLOGY: Final = re.compile(r"(?<![A-Z])(?:RIS|RAD|RADIOLOGY|PACS)(?![A-Z])")
 _LABORATORY: Final = re.compile(r"LAB|(?<![A-Z])LIM?S(?![A-Z])")
@@ -55,13 +41,15 @@ def category(obx: Segment, order: Order, application: str, *, is_result: bool) -
 
     `is_result` means that the message reports results, and `application` is MSH-3.
     """
-    if obx.peek(3) in _VITAL_SIGNS:
+    if obx.peek(3) in _VITAL_SIGNS or obx.peek(3, 4) in vital_signs.CODES:
         return "vital-signs"
     if not is_result:
         return None
     section = "" if order.request is None else order.request.peek(24).upper()
     if section in SECTIONS:
         return SECTIONS[section]
+    if order.request is not None and order.request.peek(4) in _VITAL_SIGN_ORDERS:
+        return None  # A pain score among the vital signs is not a laboratory result.
     if _RADIOLOGY.search(application.upper()):
         return "imaging"
     if (
