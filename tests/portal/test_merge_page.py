@@ -19,7 +19,7 @@ from consilium import sdk
 from consilium.appkit.cli.output import Report
 from consilium.cli.main import app
 from consilium.cli.patients import linked_erasure
-from consilium.client.operations.charts import export
+from consilium.client.operations.charts import erasure, export
 from consilium.client.wallet import Wallet
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.shared_cluster import open_chart
@@ -184,3 +184,4 @@ async def test_staff_merge_two_patients_and_undo_it(
         await page.get_by_role("button", name="Erase everything").click()
         await page.locator(".linked-accounts").get_by_text(retired).wait_for()
         STOPPED_ENDPOINTS.add(origin)
+        assert (await erasure.request(nora, "consent-withdrawn")).merged_accounts == (bytes.fromhex(retired),)

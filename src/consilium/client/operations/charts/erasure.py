@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import itertools
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -14,6 +16,7 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import chain_from, counterpart
 from consilium.client.operations.charts.charts import person_of
 from consilium.client.operations.charts.parts import parts_of
+from consilium.client.operations.charts.patient_data import merged_accounts_of
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.erasure_certificate import (
@@ -45,6 +48,7 @@ from consilium.ledger.state import StateReader
 ERASURE_KINDS: Final = (erasure_types.REQUESTED.name, erasure_types.CARRIED.name, erasure_types.ATTESTED.name)
 
 RULES_VERSION_MIN: Final = 5
+MERGE_LOOKUP_S: Final = 10.0
 CERTIFIED_S: Final = 10.0
 """The time to wait for the next block header, which certifies the previous block."""
 
@@ -55,10 +59,14 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
     Attributes:
         linked_accounts: The patient's other accounts, which keep their records. Only the patient's own erasure of
             everything or of a compartment looks them up. It is None otherwise, and if the lookup failed.
-            `patient_data.merged_accounts_of` lists the accounts that staff have merged without a link.
+        merged_accounts: The accounts that an institution's staff have merged with this one, which keep their
+            records too. It is None in the same cases.
+        unreached_institutions: The institutions that did not say whether they have merged this account.
     """
 
     linked_accounts: tuple[bytes, ...] | None = None
+    merged_accounts: tuple[bytes, ...] | None = None
+    unreached_institutions: tuple[bytes, ...] = ()
 
 
 async def request(
@@ -76,8 +84,8 @@ async def request(
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
     The erasure of a record covers all its versions and its large files (`parts`). What does not fit into one erasure
-    gets further ones, which `contest` and `carry_out` include. It reaches no linked account, so the result names
-    those.
+    gets further ones, which `contest` and `carry_out` include. It reaches no linked or merged account, so the
+    result names those.
 
     Args:
         session: The requester's session.
@@ -88,7 +96,7 @@ async def request(
         epoch: The last epoch of the compartment to erase. The default is the current one.
         identifier: The erasure's id. The default is a random one.
         keeps_binaries: Whether to keep the Binaries of a document, because its copy still refers to them.
-        finds_links: Whether to look up the linked accounts.
+        finds_links: Whether to look up the linked and merged accounts.
 
     Returns:
         The verdict and the committed transaction. The verdict lists anything that legal holds retain, which is not
@@ -123,14 +131,21 @@ async def request(
                 body, erasure=further_erasure_id, records=[first_record_id]
             )
             await session.submit([operation("erasure.request", further_body)])
-    # The erasure destroys the links, so they are looked up first.
+    # The erasure destroys the links and merges, so they are looked up first.
     finds_links = finds_links and body.patient == session.identity and record_ids is None
     person = await person_of(session) if finds_links else None
+    merges = None
+    if finds_links:
+        with suppress(Refused, TimeoutError):  # A member that is down must not hold up the erasure.
+            merges = await asyncio.wait_for(merged_accounts_of(session), MERGE_LOOKUP_S)
     result = ErasureResult(
         _verdict(await session.submit([operation("erasure.request", body)], certified=True))
     )
     if person is not None and session.identity not in person.unreached:
         result.linked_accounts = tuple(person.accounts[1:])
+    if merges is not None:
+        accounts = {bytes.fromhex(merged.account) for items in merges.items.values() for merged in items}
+        result.merged_accounts, result.unreached_institutions = tuple(sorted(accounts)), tuple(merges.errors)
     return result
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -17,6 +18,7 @@ from consilium.client.operations.charts import (
     linked_denials,
     linking,
     moving,
+    patient_data,
     unlinking,
 )
 from consilium.client.operations.charts.linking import Held
@@ -25,6 +27,7 @@ from consilium.client.operations.identity import keys, managed
 from consilium.client.operations.network import history
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
+from consilium.client.rpc.disclosure_log import MergedAccount
 from consilium.client.rpc.values import Hex16
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -562,3 +565,24 @@ async def test_an_erasure_names_the_linked_account_that_keeps_its_records(two):
     result = await erasure.request(two.of(two.ada), "consent-withdrawn")
     verdict, _ = result
     assert (verdict.outcome, result.linked_accounts) == ("carried-out", (two.eve.identity,))
+
+
+@pytest.mark.parametrize("delay_s", [0, 3_600])
+async def test_an_erasure_names_the_merged_accounts_unless_the_members_are_too_slow(
+    two, monkeypatch, delay_s
+):
+    async def merged_accounts_of(session):
+        await asyncio.sleep(delay_s)
+        assert not await patient_data.is_erased(session, session.identity)
+        merges = [MergedAccount(two.eve.identity.hex(), 0)]
+        return patient_data.Collected(
+            {b"north": merges, b"east": merges}, {b"south": Refused("rpc.unreachable")}
+        )
+
+    monkeypatch.setattr(erasure, "merged_accounts_of", merged_accounts_of)
+    result = await erasure.request(two.of(two.ada), "consent-withdrawn")
+    expected = (None, ()) if delay_s else ((two.eve.identity,), (b"south",))
+    assert (result[0].outcome, result.merged_accounts, result.unreached_institutions) == (
+        "carried-out",
+        *expected,
+    )
