@@ -25,7 +25,7 @@ from consilium.formats.decision_support.cards import SUMMARY_CHARS_MAX, one_line
 from consilium.gateway.applications.context import Services
 from consilium.gateway.cds.charts import ReadableChart
 from consilium.gateway.cds.messages import Outcome, OverrideReason
-from consilium.gateway.charts.overrides import ALERT_TEXT
+from consilium.gateway.charts.overrides import RECORD_SYSTEM
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.shared.expiring_map import ExpiringMap
@@ -196,7 +196,7 @@ def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -
     if override_reason.reason is not None:
         action["coding"] = [msgspec.to_builtins(override_reason.reason)]
     kind_suffix = "" if card.is_sensitive else f" ({card.kind})"
-    code: dict[str, Any] = {"text": ALERT_TEXT + kind_suffix}
+    code: dict[str, Any] = {"text": f"Decision support alert{kind_suffix}"}
     if card.kind in _ISSUE_CODES and not card.is_sensitive:
         code["coding"] = [{"system": _ACT_CODES, "code": _ISSUE_CODES[card.kind]}]
     clinician = {"identifier": {"system": IDENTITY_SYSTEM, "value": response.practitioner.hex()}}
@@ -217,8 +217,7 @@ def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -
             issue["reference"] = f"urn:sha256:{card.digest}"
     if card.sources:
         records = [
-            {"identifier": {"system": "urn:consilium:record", "value": record_id}}
-            for record_id in card.sources
+            {"identifier": {"system": RECORD_SYSTEM, "value": record_id}} for record_id in card.sources
         ]
         issue["evidence"] = [{"detail": records}]
     if card.is_sensitive:  # A reader does not know a record's category.

@@ -6,30 +6,51 @@ his own hospital's record, but a colleague with only a general consent must not 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping, Set
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
+import msgspec
+
+from consilium.appkit import sensitivity
 from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.network.history import RecordLine
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir.values import parts
+from consilium.gateway.charts.assembly import ChartRecord
 from consilium.gateway.charts.chart import Entry
+from consilium.ingest.classification.classifier import UNCLASSIFIED_LABEL
 
-ALERT_TEXT: Final = "Decision support alert"
-"""The beginning of every override's `code.text`."""
+RECORD_SYSTEM: Final = "urn:consilium:record"
+_SENSITIVE_CODES: Final = frozenset(
+    label["code"] for label in (UNCLASSIFIED_LABEL, *sensitivity.security_labels(sensitivity.UNCLASSIFIED))
+)
+"""The security labels of a sensitive override. Earlier releases gave it those of all categories."""
 
 
-def is_hidden_override(issue: Mapping[str, Any], reader: bytes, may_read: Callable[[set[str]], bool]) -> bool:
+def is_override(issue: Mapping[str, Any]) -> bool:
+    """Return whether a DetectedIssue has a card's UUID and a clinician's ledger id, as every release's overrides do."""
+    has_card_id = any(
+        str(identifier.get("value")).startswith("urn:uuid:") for identifier in parts(issue.get("identifier"))
+    )
+    return has_card_id and bool(_clinicians(issue))
+
+
+def is_hidden_override(issue: Mapping[str, Any], reader: bytes, readable_ids: Set[str]) -> bool:
     """Return whether a DetectedIssue is another clinician's override of a sensitive alert that the reader may not see.
 
-    `may_read` receives the ids of the alert's sources. The set is empty if the override does not name them.
+    The reader sees it only if it names the alert's sources, and all of them are among `readable_ids`.
     """
-    is_override = any(str(code.get("text")).startswith(ALERT_TEXT) for code in parts(issue.get("code")))
-    is_sensitive = any(meta.get("security") for meta in parts(issue.get("meta")))
+    codes = {
+        str(label.get("code")) for meta in parts(issue.get("meta")) for label in parts(meta.get("security"))
+    }
+    source_ids = _identifiers(issue.get("evidence"), "detail", RECORD_SYSTEM)
     return (
-        is_override
-        and is_sensitive
-        and reader.hex() not in _identifiers(issue.get("mitigation"), "author")
-        and not may_read(set(_identifiers(issue.get("evidence"), "detail")))
+        is_override(issue)
+        and not codes.isdisjoint(_SENSITIVE_CODES)
+        and reader.hex() not in _clinicians(issue)
+        and not (source_ids and source_ids <= readable_ids)
     )
 
 
@@ -50,15 +71,31 @@ def hidden_overrides(
             or (scope.permits(line) and scope.conditional.isdisjoint((line.compartment, *line.also)))
         )
     }
+    return {entry.record for entry in issues if is_hidden_override(entry.resource, reader, readable_ids)}
+
+
+def confirm_own_override(record: ChartRecord, institution: bytes) -> ChartRecord:
+    """Return a record as confirmed if it is an override that the reader's own institution wrote.
+
+    Its reason is known there, even if the ledger has no treatment relationship. Another institution's record keeps the
+    ledger's verdict, because any author could imitate an override.
+    """
+    if not record.confirmed and (record.type, record.author) == ("DetectedIssue", institution):
+        with suppress(ValueError, RecursionError, msgspec.DecodeError):
+            return replace(record, confirmed=is_override(msgspec.json.decode(record.payload, type=dict)))
+    return record
+
+
+def _clinicians(issue: Mapping[str, Any]) -> set[str]:
+    return _identifiers(issue.get("mitigation"), "author", IDENTITY_SYSTEM)
+
+
+def _identifiers(elements: Any, name: str, system: str) -> set[str]:
+    """Return the values of one system's identifiers in the references with this name."""
     return {
-        entry.record
-        for entry in issues
-        if is_hidden_override(entry.resource, reader, lambda source_ids: set() < source_ids <= readable_ids)
+        str(identifier.get("value"))
+        for element in parts(elements)
+        for reference in parts(element.get(name))
+        for identifier in parts(reference.get("identifier"))
+        if identifier.get("system") == system
     }
-
-
-def _identifiers(elements: Any, name: str) -> Iterator[str]:
-    """Yield the identifiers' values in the references with this name."""
-    for element in parts(elements):
-        for reference in parts(element.get(name)):
-            yield from (str(identifier.get("value")) for identifier in parts(reference.get("identifier")))

@@ -46,7 +46,7 @@ from consilium.gateway.charts.openings import (
     WantedRecords,
     lost_ids_of,
 )
-from consilium.gateway.charts.overrides import hidden_overrides
+from consilium.gateway.charts.overrides import confirm_own_override, hidden_overrides
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import SCREENED_LABEL
@@ -488,7 +488,10 @@ def _build_chart(
     current_ids = {line.record for line in current_lines}
     # Only a role that hides something needs the records' categories.
     general_compartments = () if requester.access.is_unlimited else scope.general
-    chart_records = _chart_records(plan.lines, current_ids, reads, general_compartments)
+    chart_records = [
+        confirm_own_override(record, task.institution)
+        for record in _chart_records(plan.lines, current_ids, reads, general_compartments)
+    ]
     assembled = assemble_chart(requester.session.chain_id, served_as, task.institution, chart_records)
     reader = requester.session.identity
     hidden_ids = hidden_overrides(assembled.entries, plan.lines, scope, reader, task.institution)

@@ -90,5 +90,5 @@ def _is_hidden_override(version: AcceptedVersion, requester: FhirRequester, char
     return version.kind == "DetectedIssue" and is_hidden_override(
         msgspec.json.decode(version.original),
         requester.session.identity,
-        lambda source_ids: set() < source_ids <= {entry.record.hex() for entry in chart},
+        {entry.record.hex() for entry in chart},
     )

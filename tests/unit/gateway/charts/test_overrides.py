@@ -81,6 +81,9 @@ def test_conditions_and_unnamed_sources_hide_an_override_from_all_but_its_author
     assert is_hidden(issue | {"evidence": []}, permitted)
     assert not is_hidden(issue | {"evidence": []}, permitted, reader=bytes(16))
     assert is_hidden(released_issue, Scope())
+    assert is_hidden(issue | {"code": {"text": "Warnung"}}, Scope())
+    assert not is_hidden(issue | {"mitigation": [{"author": {"display": "An EHR's user"}}]}, Scope())
+    assert not is_hidden(issue | {"meta": {"security": security_labels(())}}, Scope())
     assert not is_hidden(issue | {"meta": {}}, Scope())
 
 
@@ -92,3 +95,18 @@ async def test_a_colleague_does_not_see_an_override_that_waits_for_its_batch():
     for reader, expected in ((b"k" * 16, []), (bytes(16), [version])):
         requester = SimpleNamespace(session=SimpleNamespace(identity=reader))
         assert await policy.readable(requester, OpenChart(bytes(16), [], 0), [version]) == expected
+
+
+async def test_the_own_institutions_override_needs_no_reason_on_the_ledger(monkeypatch):
+    monkeypatch.setattr("consilium.gateway.charts.records._read_own", read_own)
+    async with network() as care:
+        patient = care.petra.identity
+        issue = override_of(patient, await record(care, care.petra, "MedicationRequest", RESTRICTED))
+        for name, changes in (("own", {}), ("plain", {"identifier": [{"value": "7"}]})):
+            content = json.dumps(issue | {"id": name, "detail": name} | changes).encode()
+            header = records.HeaderFields("DetectedIssue", name, "application/fhir+json")
+            await records.import_records(care.south, patient, [records.Payload(content, header)])
+        await permit(care, care.petra, compartments=consent.EVERYTHING)
+        chart = await charts_of(care).open(FhirRequester(care.south), patient)
+        issues = [entry.resource for entry in chart.of_types(["DetectedIssue"])]
+        assert {issue["detail"]: "tag" in issue["meta"] for issue in issues} == {"own": False, "plain": True}
