@@ -13,6 +13,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from consilium.appkit.routes import FhirOperation, Request, Response, Route, RouteError
+from consilium.formats.fhir.values import parts
 from consilium.gateway.applications.idempotency import Reply
 from consilium.gateway.rest import request_limits, responses
 from consilium.gateway.rest.parameters import require_known
@@ -35,13 +36,7 @@ async def parse(
         body, decoded_body = await _resource(request, route)
         if route.query_names is not None:
             require_known(request, query, route.query_names)
-            if (
-                route.is_read
-                and not route.path.endswith("/$submit")  # The body is the submitted resource.
-                and decoded_body is not None
-                and decoded_body.keys() - {"resourceType", "id", "meta"}
-            ):
-                raise Refused("gateway.bad_request", "this operation takes no parameters in its body")
+            _require_no_values(request, route, decoded_body or {})
     else:
         parameters = None if route.query is None else _parameters(query, route.query)
         _require_media_type(request, route)
@@ -60,6 +55,16 @@ async def parse(
     return Request(
         request.method, path_parameters, query, headers, body, decoded_body, parameters, request.content_type
     )
+
+
+def _require_no_values(request: web.Request, route: FhirOperation, body: Mapping[str, Any]) -> None:
+    """Refuse the parameters in a body that the handler would not read. A submission takes only resources."""
+    if route.path.endswith("/$submit"):
+        parameters = parts(body.get("parameter")) if body.get("resourceType") == "Parameters" else ()
+        names = [str(parameter.get("name")) for parameter in parameters if "resource" not in parameter]
+        require_known(request, names, ("resource",))
+    elif route.is_read and body.keys() - {"resourceType", "id", "meta"}:
+        raise Refused("gateway.bad_request", "this operation takes no parameters in its body")
 
 
 def encode(handler_result: Any, route: Route | FhirOperation) -> Reply:

@@ -226,11 +226,11 @@ class SubscriptionHandler:
     async def status(self, request: web.Request) -> web.StreamResponse:
         """Return the status of one subscription."""
         _, _, subscription = await self._own_subscription(request)
-        await read_parameters(
-            request, {"id", "status"}
-        )  # The specification ignores them for one subscription.
+        # The specification ignores these parameters for one subscription, so the result names them.
+        parameters = await read_parameters(request, {"id", "status"})
+        ignored_names = sorted({*parameters.ignored, *parameters.texts.keys() & {"id", "status"}})
         status_resource = notifications.status_of(subscription, notifications.QUERY_STATUS, base_of(request))
-        return await fhir_response(request, _searchset(request, [status_resource]))
+        return await fhir_response(request, _searchset(request, [status_resource], ignored_names))
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Return a subscription's past and pending events that the requester may still see."""
@@ -271,12 +271,11 @@ class SubscriptionHandler:
         """Issue a WebSocket binding token for the specified subscriptions, or for all of the requester's."""
         requester, subscriber = await self._authenticate(request)
         operation_parameters = await read_parameters(request, {"id", "ids"})
-        path_id = request.match_info.get("id")
-        ids = (
-            {path_id}
-            if path_id
-            else {*operation_parameters.all_values("id"), *operation_parameters.all_values("ids")}
-        )
+        ids = {*operation_parameters.all_values("id"), *operation_parameters.all_values("ids")}
+        if path_id := request.match_info.get("id"):
+            if ids - {path_id}:
+                raise Refused("gateway.bad_request", f"id: to bind several, call {TYPE}/{_TOKEN_OPERATION}")
+            ids = {path_id}
         subscriptions = [
             subscription
             for subscription in await self._owned_by(subscriber)

@@ -143,6 +143,13 @@ async def test_a_read_that_is_submitted_gets_its_resource(database, tmp_path):
         for query, status in (("", 200), ("_since=2027", 400)):
             response = await at.http.post(f"/fhir/Claim/$submit?{query}", json=body, headers=headers)
             assert response.status == status
+        for flags, status in (([], 200), ([{"name": "dryRun", "valueBoolean": True}], 400)):
+            wrapped = {
+                "resourceType": "Parameters",
+                "id": "1",
+                "parameter": [{"name": "resource", "resource": body}, *flags],
+            }
+            assert (await at.http.post("/fhir/Claim/$submit", json=wrapped, headers=headers)).status == status
 
 
 async def test_a_service_needs_the_routes_scope_and_a_person_needs_a_staff_role(database, tmp_path):

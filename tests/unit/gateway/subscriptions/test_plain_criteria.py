@@ -188,3 +188,16 @@ async def test_subscriptions_and_their_statuses_are_valid_fhir(database, monkeyp
         await one.subscribe(filters=(POTASSIUM,))
         for path in ("Subscription", "Subscription/$status", f"Subscription/{made['id']}/$events"):
             assert await fhir_validator.errors(await one.endpoint.get(path)) == []
+
+
+async def test_an_operation_on_one_subscription_names_or_refuses_the_parameters_for_several(
+    database, monkeypatch
+):
+    async with subscriber(database, monkeypatch) as client:
+        path = f"Subscription/{(await subscribe(client))['id']}"
+        assert len((await client.endpoint.get(f"{path}/$status"))["entry"]) == 1
+        outcome = (await client.endpoint.get(f"{path}/$status?status=off"))["entry"][-1]["resource"]
+        assert "status" in str(outcome["issue"])
+        assert (await client.endpoint.get("Subscription/$status?status=off"))["total"] == 0
+        await client.endpoint.get("Subscription/$status?colour=red", 400)
+        await client.endpoint.get(f"{path}/$get-ws-binding-token?id={'0' * 32}", 400)

@@ -13,6 +13,7 @@ from consilium.applications.directory.errors import NOT_FOUND
 from consilium.applications.directory.formats.listing import Resource
 from consilium.applications.directory.routes import fhir
 from consilium.formats import dates
+from consilium.ledger.api import Refused
 
 FHIR_JSON: Final = "application/fhir+json"
 _PUBLISHED: Final = {"Cache-Control": "max-age=300"}
@@ -74,8 +75,13 @@ async def read(context: Context, request: Request) -> Resource:
     raise NOT_FOUND(f"no {type_and_id[0]} has this id")
 
 
-async def bulk_publish(context: Context, _request: Request) -> Response:
-    """Return the manifest of SMART Scheduling Links."""
+async def bulk_publish(context: Context, request: Request) -> Response:
+    """Return the manifest of SMART Scheduling Links.
+
+    Its files are always complete. A polling client may still send `_since`, so the manifest names it as ignored.
+    """
+    if unknown_names := sorted(request.query.keys() - {"_since", "_format", "_pretty"}):
+        raise Refused("gateway.bad_request", f"{unknown_names[0][:100]}: unknown parameter")
     manifest = {
         "transactionTime": dates.format_instant((await _snapshot(context)).time_ms),
         "request": f"{context.base_url}/fhir/$bulk-publish",
@@ -85,6 +91,7 @@ async def bulk_publish(context: Context, _request: Request) -> Response:
             for resource_type in fhir.TYPES
         ],
         "error": [],
+        **({"extension": {"ignoredParameters": sorted(request.query)}} if request.query else {}),
     }
     return Response(manifest, headers=_PUBLISHED)
 

@@ -189,11 +189,14 @@ async def query_api(gateway: Any) -> str:
         "Location/none": 404,
         "Slot?colour=red": 400,
         "Slot?_after=x": 400,
+        "$bulk-publish?_type=Slot": 400,
     }.items():
         assert (await gateway.anonymous.get(f"{BASE}/{path}")).status == status
 
     manifest_reply = await gateway.anonymous.get(f"{BASE}/$bulk-publish")
     manifest = manifest_reply.json
+    polled_reply = await gateway.anonymous.get(f"{BASE}/$bulk-publish?_since=2026-01-01T00:00:00Z")
+    assert polled_reply.json["extension"] == {"ignoredParameters": ["_since"]}
     files = {
         one["type"]: await gateway.anonymous.get(one["url"].removeprefix(gateway.url))
         for one in manifest["output"]
