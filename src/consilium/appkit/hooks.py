@@ -729,6 +729,20 @@ class Loss(NamedTuple):
     advice: str
 
 
+class ReviewedDocument(NamedTuple):
+    """A document in the form in which every release reads it, and sentences that say what was understood."""
+
+    content: bytes
+    description: Sequence[str]
+
+
+class FindDocumentReviewer(Protocol):
+    """Hook `document_reviewer`: check the application's own documents for `documents publish` and `doctor`."""
+
+    def __call__(self, name: str) -> Callable[[bytes], ReviewedDocument] | None:
+        """Return the reviewer for documents with this name, if any. It raises `Refused` for a doubtful value."""
+
+
 class FindDoubtfulValues(Protocol):
     """Hook `doubtful_values`: tell `doctor` which stored values the application would refuse in a new file."""
 
@@ -782,6 +796,7 @@ CURRENCY_OF_PRICE: Final = Hook[FindPrice]("currency_of_price")
 DEMO_SALE: Final = Hook[DemoSale]("demo_sale")
 DEMO_SLOTS: Final = Hook[DemoSlots]("demo_slots")
 DEMO_VISIT: Final = Hook[DemoVisit]("demo_visit")
+DOCUMENT_REVIEWER: Final = Hook[FindDocumentReviewer]("document_reviewer")
 DOUBTFUL_VALUES: Final = Hook[FindDoubtfulValues]("doubtful_values")
 EARNED: Final = Hook[MakeEarned]("earned")
 EARNED_BY: Final = Hook[EarnedBy]("earned_by")

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
         typed_dates,
         views,
     )
+    from consilium.formats.attestation_kinds import attestation_problem
     from consilium.formats.clinical import decision_records
     from consilium.formats.clinical.exported_chart import ListedMedication, list_medications
     from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
     from consilium.formats.money import currency_code, digits_of, minor_units, written as format_money
     from consilium.formats.national_identifiers import ANYWHERE, SCHEMES, OfficialNumber, official_number
     from consilium.formats.secret_codes import CODE_CHARS, CODE_TEXT_CHARS_MAX, GROUP_CHARS, SECRET_BYTES
+    from consilium.formats.us_core import missing_data
     from consilium.runtime.display_names import (
         NAME_CHARS_MAX,
         KnownName as KnownName,
@@ -99,6 +101,7 @@ __all__ = [
     "adherence",
     "age_in_years",
     "as_utf8",
+    "attestation_problem",
     "bounded",
     "builders",
     "clean_name",
@@ -128,6 +131,7 @@ __all__ = [
     "list_medications",
     "local_zone",
     "minor_units",
+    "missing_data",
     "money",
     "name_likeness",
     "name_of",
@@ -203,6 +207,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "read_rules",
     ),
     "elements": ("bounded",),
+    "missing_data": ("is_placeholder", "unknown"),
     "money": ("ambiguity", "currency_code", "digits_of", "minor_units", "with_currency", "written"),
     "person_matching": (
         "IdentityCheck",
@@ -212,7 +217,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "likeness",
         "named_person",
     ),
-    "query_terms": ("describe", "problem_of", "unit_problem"),
+    "query_terms": ("describe", "measurement_problem", "problem_of", "unit_problem"),
     "recognition": ("HEAD_BYTES", "recognise", "refuse_other_formats"),
     "secret_codes": (
         "CODE_TEXT_CHARS_MAX",

@@ -13,8 +13,10 @@ from typing import Final
 from consilium.formats.decision_support.vocabulary import DrugClass, vocabulary, words
 from consilium.formats.fhir import code_systems
 from consilium.formats.terminology import ATC, CVX, HCPCS, LOINC, MEDICATIONS, Code, units
+from consilium.formats.terminology.analytes import ANALYTES
 from consilium.formats.terminology.term_syntax import (
     FORMS,
+    LITERAL,
     VALUE_SET,
     alternatives,
     applies_to,
@@ -39,6 +41,23 @@ def problem_of(term: str, resource_types: Collection[str] = ()) -> str:
     return reason and f"{term[:_QUOTED_CHARS_MAX]!r} {reason}"
 
 
+def measurement_problem(term: str) -> str:
+    """Return why a term would not find a test's results, or an empty string.
+
+    A name such as `HbA1c` would miss the results that a laboratory calls `Hemoglobin A1c`, so a test needs its code.
+    """
+    if term.startswith(LITERAL) and term.removeprefix(LITERAL).strip():
+        return ""
+    if (problem := problem_of(term, ("Observation",))) or value_set_name(term.strip()) or codes_of(term):
+        return problem
+    analyte = ANALYTES.get(term.strip().casefold())
+    example = f" (such as {analyte.loinc.split()[0]})" if analyte else ""
+    return (
+        f"{term[:_QUOTED_CHARS_MAX]!r} is a name, which laboratories spell differently: write the test's LOINC "
+        f"code{example}, a local code as SYSTEM|CODE, or `{LITERAL}` before the exact words"
+    )
+
+
 def unit_problem(unit: str) -> str:
     """Return why values cannot be converted to a unit, or an empty string. This call blocks."""
     is_known = not unit or units.is_known(unit)
@@ -54,7 +73,7 @@ def describe(term: str, resource_types: Collection[str] = ()) -> str:
     if name := value_set_name(term.strip()):
         return f"the value set {name}"
     if not (codes := codes_of(term, resource_types)):
-        return f'the exact words "{term}"'
+        return f'the exact words "{alternatives(term)[0]}"'
     systems = " or ".join(sorted({code.system for code in codes}))
     count = len(alternatives(term))
     return f"{term} ({f'{count} codes' if count > 1 else 'a code'} of {systems})"

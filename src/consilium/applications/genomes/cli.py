@@ -19,6 +19,7 @@ from consilium.appkit import (
     group,
     identity_id,
     institution,
+    one_line,
     open_wallet,
     option,
     options,
@@ -34,6 +35,7 @@ from consilium.appkit import (
 from consilium.applications.genomes import client
 from consilium.applications.genomes.client.gene_permissions import OWN_PURPOSE
 from consilium.applications.genomes.client.panels import DOCUMENT_NAME
+from consilium.applications.genomes.formats import panels
 from consilium.applications.genomes.model.calling import LISTED_MAX
 from consilium.client import ClassMap, Session, records
 from consilium.ledger.api import Refused
@@ -68,8 +70,10 @@ async def publish(
 ) -> Answer:
     """Publish a panel, so that the network can adopt it with `consilium documents adopt`."""
     digest = (await client.publish_panel(session, folder, version)).hex()
+    description = map(one_line, panels.describe(await asyncio.to_thread(client.read_panel, folder)))
     return Answer(
-        {"name": DOCUMENT_NAME, "digest": digest}, f"The panel is published as {DOCUMENT_NAME}: {digest}"
+        {"name": DOCUMENT_NAME, "digest": digest},
+        "\n".join([*description, f"The panel is published as {DOCUMENT_NAME}: {digest}"]),
     )
 
 

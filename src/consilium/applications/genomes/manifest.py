@@ -1,6 +1,6 @@
 """The manifest of the genomes application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, hooks
 
 APPLICATION = Application(
     name="genomes",
@@ -9,6 +9,8 @@ APPLICATION = Application(
     client="client",
     commands="cli",
     errors="errors",
+    hooks="hooks",
+    provides=(hooks.DOCUMENT_REVIEWER,),
     routes="routes",
     portal="portal",
     demo="demo.story",

@@ -1,8 +1,10 @@
-"""The hook that names the prescriptions that a restore has lost (`appkit.hooks`)."""
+"""The hooks that review published rules, and name the prescriptions that a restore has lost (`appkit.hooks`)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import hooks
@@ -25,6 +27,15 @@ _PHARMACY_BODIES: Final[dict[str, type[contract.Claim | contract.Fill]]] = {
     "prescription.claim": contract.Claim,
     "prescription.fill": contract.Fill,
 }
+
+
+@hooks.DOCUMENT_REVIEWER.implement
+def document_reviewer(name: str) -> Callable[[bytes], hooks.ReviewedDocument] | None:
+    """Return the reviewer for a country's rules, which have a name such as `prescription.de`."""
+    from consilium.applications.prescription.model.rules.review import review
+
+    name_match = re.fullmatch(r"prescription\.([a-z]{2}|any)", name)
+    return None if name_match is None else partial(review, name_match[1])
 
 
 @hooks.LOSSES.implement

@@ -10,7 +10,7 @@ APPLICATION = Application(
     commands="cli.commands",
     errors="errors",
     hooks="hooks",
-    provides=(hooks.LOSSES,),
+    provides=(hooks.DOCUMENT_REVIEWER, hooks.LOSSES),
     uses=(hooks.ANSWER_REFILL, hooks.OPEN_ENCOUNTER, hooks.PACKS, hooks.REFILL_REQUEST),
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import hooks, plugins
 from consilium.cli.doctor.examined import ExaminedNode
+from consilium.client.operations.network import documents
 from consilium.client.rpc import RpcClient
 from consilium.config.addresses import own_tls, own_token, rpc_url
 from consilium.config.institution_wallet import open_wallet
@@ -77,6 +78,22 @@ def _in_database(database: Database) -> Iterator[str]:
             yield f"The role {name}: {error}"
 
 
+async def in_documents(database: Database | None, rpc: RpcClient | None, institution: bytes) -> list[str]:
+    """Name the doubtful values in the institution's published documents, such as prescription rules."""
+    if rpc is None:
+        return []
+    messages = []
+    for published in await documents.find(rpc, institution):
+        for find_reviewer in hooks.DOCUMENT_REVIEWER.providers():
+            if published.about.withdrawn_ms is None and (review := find_reviewer(published.about.name)):
+                _, content = await documents.fetch(rpc, published.digest)
+                try:
+                    review(content)
+                except Refused as refusal:
+                    messages.append(f"The document {published.about.name}, {refusal.detail}")
+    return messages
+
+
 async def _in_applications(node: ExaminedNode, database: Database | None, is_running: bool) -> list[str]:
     institution = bytes.fromhex((node.status or {}).get("institution") or "")
     config = node.config
@@ -89,7 +106,7 @@ async def _in_applications(node: ExaminedNode, database: Database | None, is_run
             if is_running and institution
             else None
         )
-        for find in hooks.DOUBTFUL_VALUES.providers():
+        for find in (in_documents, *hooks.DOUBTFUL_VALUES.providers()):
             try:
                 messages += await find(database, rpc, institution)
             except Refused as refusal:

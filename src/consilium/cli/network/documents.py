@@ -6,11 +6,12 @@ import re
 from pathlib import Path
 from typing import Annotated, Final
 
+from consilium.appkit import hooks
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.listing import plain
-from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.output import Answer, example, one_line, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, institution, signed, unsigned
 from consilium.client.operations.network import documents
@@ -93,7 +94,11 @@ async def publish(
     Never publish patient data: withdrawing a document does not remove the copies that others have made.
     """
     media_type = _media_type(file, is_fhir)
-    content = _read_content(file)
+    content, description = _read_content(file), list[str]()
+    for find_reviewer in hooks.DOCUMENT_REVIEWER.providers():
+        if (review := find_reviewer(name)) is not None:
+            content, sentences = review(content)
+            description += map(one_line, sentences)
     digest, commit_result = await documents.publish(session, content, name, version, media_type)
     path = f"/documents/{digest.hex()}"
     json_output = {
@@ -103,7 +108,9 @@ async def publish(
         "path": path,
         **committed(commit_result),
     }
-    return Answer(json_output, f"{name}, version {version}: every node serves it at {path}")
+    return Answer(
+        json_output, "\n".join([*description, f"{name}, version {version}: every node serves it at {path}"])
+    )
 
 
 @app.command("list", epilog=example("consilium documents list --node demo/node-1"))

@@ -16,10 +16,8 @@ from consilium.formats.decision_support.phenotypes import is_gene, normalised
 from consilium.formats.decision_support.substances import SALTS
 from consilium.formats.decision_support.vocabulary import vocabulary, words
 from consilium.formats.terminology import ATC, RXNORM, Code
-from consilium.formats.terminology.term_syntax import FORMS, value_set_name
+from consilium.formats.terminology.term_syntax import FORMS, LITERAL as LITERAL, value_set_name
 
-LITERAL: Final = "name:"
-"""The prefix of a name that is only compared with the words of a record."""
 _CACHED_CELLS: Final = 20_000
 _SEVERITIES: Final[dict[Indicator, str]] = {
     "critical": "contraindicated contraindication critical high major serious severe lifethreatening fatal avoid x "

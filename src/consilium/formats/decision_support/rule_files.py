@@ -60,6 +60,12 @@ def duration(text: str) -> Duration | None:
     return Duration(count * {"y": 12, "m": 1}.get(unit, 0), count * {"w": 7, "d": 1}.get(unit, 0))
 
 
+def _check_unit(cell: str, *, allows_zero: bool = False) -> None:
+    """Refuse a duration without a unit. A stored schedule reads it as years, but a child's age may be in months."""
+    if cell.isdecimal() and not (allows_zero and int(cell) == 0):
+        raise ValueError(f"{cell!r} has no unit (write {cell}y for years, or {cell}m for months)")
+
+
 def _check_interaction(row: Row) -> None:
     _require(row, "first", "second", "severity", "sentence")
 
@@ -76,6 +82,7 @@ def _check_schedule(row: Row) -> None:
     _require(row, "name", "codes", "from_age")
     from_age, to_age, interval = (duration(row[name]) for name in ("from_age", "to_age", "every"))
     if from_age and to_age and from_age.months * 31 + from_age.days > to_age.months * 31 + to_age.days:
+        _check_unit(row["from_age"])  # This is the likely cause in a range such as `12` to `15m`.
         raise ValueError("from_age is greater than to_age")
     if interval == Duration():
         raise ValueError("every must be more than 0, or empty for something that is done once")
@@ -143,7 +150,7 @@ def read_rules(raw: bytes, file: str, name: str = "", tables: Tables | None = No
 
 
 def check_cells(rows_by_line: Mapping[int, Row] | Mapping[str, Row], tables: Tables | None) -> None:
-    """Check that every drug, code, severity, gene and phenotype is understood. Raises ValueError."""
+    """Check that every drug, code, severity, gene, phenotype and duration is understood. Raises ValueError."""
     loaded_names = {
         name.casefold()
         for table in (tables or Tables()).tables
@@ -159,6 +166,8 @@ def check_cells(rows_by_line: Mapping[int, Row] | Mapping[str, Row], tables: Tab
         **dict.fromkeys(("gene1", "gene2"), rule_cells.check_gene),
         **dict.fromkeys(("phenotype1", "phenotype2"), rule_cells.check_phenotype),
         "severity": rule_cells.check_severity,
+        "from_age": partial(_check_unit, allows_zero=True),
+        **dict.fromkeys(("to_age", "every"), _check_unit),
     }
     problems_by_cell: dict[str, str] = {}
     for line_number, row in rows_by_line.items():

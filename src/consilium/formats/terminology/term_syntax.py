@@ -31,6 +31,9 @@ FORMS: Final = {
 }
 """The regular expression that the codes of each well-known code system match."""
 
+LITERAL: Final = "name:"
+"""The prefix of a name that is only compared with the words of a record."""
+
 _CACHED_TERMS: Final = 4_096
 _DIAGNOSIS_SYSTEMS: Final = frozenset({ICD_9, ICD_10, code_systems.ICD_11, code_systems.ICPC})
 _DRUG_SYSTEMS: Final = frozenset({ATC, RXNORM, NDC, GTIN, PZN})
@@ -69,6 +72,8 @@ def alternatives(term: str) -> tuple[str, ...]:
     term = term.strip()
     if value_set_name(term):
         return (term,)
+    if term.startswith(LITERAL):
+        return (term.removeprefix(LITERAL).strip() or term,)
     parts = [_simple_codes(part.strip()) for part in re.split("[,;]", term) if part.strip()]
     return tuple(code for part in parts for code in part) if parts and all(parts) else (term,)
 

@@ -28,7 +28,7 @@ DRUG_GENES = """row,drug,gene1,phenotype1,gene2,phenotype2,recommendation
 """
 SCHEDULE = """name,codes,from_age,to_age,every,doses,sex,only_if,unless
 Colonoscopy,snomed|73761001,50y,75y,10y,,,,snomed|26390003
-Mammography,loinc|24606-6,50,69,2y,,female,,
+Mammography,loinc|24606-6,50y,69y,2y,,female,,
 MMR,cvx|3,12m,17y,,1,,,
 MMR,cvx|3,4y,17y,,2,,,
 HbA1c,loinc|4548-4,18y,,6m,,,icd-10|E11,

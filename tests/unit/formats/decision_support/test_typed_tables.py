@@ -17,14 +17,18 @@ INTERACTIONS = "first,second,severity,sentence"
     ("header", "row", "expected"),
     [
         (SCHEDULE, "Flu,cvx|140,6 mos,,annually,", "from the age of 6 months, repeated every 1 year"),
-        (SCHEDULE, "Shingles,cvx|187,50.0,,,2.0", "from the age of 50 years, doses 2"),
+        (SCHEDULE, "Shingles,cvx|187,50.0 y,,,2.0", "from the age of 50 years, doses 2"),
         (
             SCHEDULE,
             "Tetanus,cvx|09; cvx|115,18 yrs,,10 YRS,",
             "cvx|09 or cvx|115, from the age of 18 years, repeated every 10 years",
         ),
         (SCHEDULE, "Rotavirus,cvx|116,6 wks,32wk,,3", "from the age of 6 weeks, through the age of 32 weeks"),
-        (f"{SCHEDULE},source", "Colonoscopy,snomed|73761001,45,75,10,,USPSTF", "through the age of 75 years"),
+        (
+            f"{SCHEDULE},source",
+            "Colonoscopy,snomed|73761001,45y,75y,10y,,USPSTF",
+            "through the age of 75 years",
+        ),
         (
             INTERACTIONS,
             'simvastatin,"itraconazole, ketoconazole",X,No.',
@@ -51,6 +55,10 @@ def test_a_row_is_described_as_it_is_read(header, row, expected):
     ("header", "row", "reason"),
     [
         (SCHEDULE, "MMR,cvx|03,12-15 months,,,", "line 2.*not a duration"),
+        (SCHEDULE, "MMR,cvx|03,12,,,", "line 2: from_age '12' has no unit"),
+        (SCHEDULE, "MMR,cvx|03,12,15m,,", "line 2: '12' has no unit"),
+        (SCHEDULE, "Hepatitis B,cvx|08,0,18,,", "csv: line 2: to_age '18' has no unit"),
+        (SCHEDULE, "HbA1c,loinc|4548-4,18y,,6,", "line 2: every '6' has no unit"),
         (SCHEDULE, "MMR,cvx|03,1.5,,,", "line 2.*not a duration"),
         (SCHEDULE, "Flu,cvx|140,6m,,biannual,", "line 2.*not a duration"),
         (SCHEDULE, "HPV,cvx|165,9,,,2 or 3", "line 2: doses"),
@@ -104,3 +112,9 @@ def test_a_stored_list_or_range_still_matches_its_first_code(codes):
     assert ValueSet("colonoscopy", codes=(("cpt", codes),)).contains([record_code]) is Truth.YES
     rows = [RuleRow(Rule("old", "", "2"), {"codes": f"cpt|{codes}"})]
     assert set(TermIndex(rows, "codes", Tables()).rows_of(Concept((record_code,), ()))) == {0}
+
+
+def test_a_stored_schedule_keeps_its_years_and_is_named():
+    tables = Tables([RuleTable("old", rule_files.SCHEDULE, "", ({"row": "2", "from_age": "50"},))])
+    assert rule_files.duration("50") == rule_files.duration("50y")
+    assert "row 2: from_age '50' has no unit" in next(rule_files.doubtful_values(tables))

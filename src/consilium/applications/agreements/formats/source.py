@@ -19,9 +19,10 @@ from consilium.applications.agreements.contract.template import (
     problems,
 )
 from consilium.applications.agreements.errors import NO_EVALUATOR
+from consilium.applications.agreements.model import analysis
 from consilium.client import read_given
 from consilium.contracts.api import Refusal
-from consilium.formats import TomlFile, as_utf8
+from consilium.formats import TomlFile, as_utf8, strict
 
 FILE_BYTES_MAX: Final = 256 * 1024
 FOLDER: Final = Path(__file__).with_name("templates")
@@ -43,8 +44,8 @@ class Source:
         return f"{self.file.place(problem.path)}: {problem.reason}{advice}"
 
     def checked(self) -> Template:
-        """Return the template if the ledger would accept it. Raises Refused `agreements.bad_template`."""
-        if template_problems := problems(self.template):
+        """Return the template if it is valid and has no doubtful value. Raises Refused `agreements.bad_template`."""
+        if template_problems := problems(self.template) or list(analysis.doubts(self.template)):
             raise BAD_TEMPLATE("; ".join(map(self.describe, template_problems)))
         return self.template
 
@@ -92,7 +93,8 @@ def decode_toml(file_path: Path, raw: bytes, target_type: type[_T], refusal: Ref
     except (ValueError, RecursionError) as error:
         raise refusal(f"{file_path}: {error}") from None
     try:
-        return file, msgspec.convert(file.document, target_type)
+        # An amount is in minor units, so `500.00` must not become 500.
+        return file, msgspec.convert(strict.whole_numbers(file.document, ("days",)), target_type)
     except msgspec.ValidationError as error:
         reason, _, path = str(error).partition(" - at `$.")
         key = f"{path.rstrip('`')}.{reason.partition('unknown field `')[2].rstrip('`')}".strip(".")

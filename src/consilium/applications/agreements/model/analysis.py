@@ -8,6 +8,7 @@ can miss a dead transition, but it never reports a possible one.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
@@ -15,10 +16,16 @@ from consilium.applications.agreements.contract import guards
 from consilium.applications.agreements.contract.model import ATTESTATIONS_MAX
 from consilium.applications.agreements.contract.template import Problem, Template, Transition
 from consilium.contracts.api import SMALLEST
+from consilium.formats import attestation_problem
 from consilium.ledger.api import UINT_MAX
 
 SPLITS_MAX: Final = 300
 """The number of times that the analysis splits the ranges of one guard before it assumes that the guard can hold."""
+_TIME: Final = r"context\.(?:now|start|end|entered)"
+_NOT_MILLISECONDS: Final = re.compile(
+    rf"{_TIME}\s*(?:[-+]|[<>]=?)\s*(?:([2-9]|[1-9][0-9]{{1,2}})|(20[0-9]{{2}}[01][0-9](?!00)[0-3][0-9]))\b(?!\s*\*)"
+)
+"""Matches a time beside a number of days, as in `context.start + 30`, or beside a date such as 20271231."""
 
 Expression = dict[str, Any]
 Range = tuple[int, int]
@@ -74,7 +81,17 @@ def findings(template: Template, terms: Mapping[str, int] | None = None) -> list
             warnings.append(Problem(f"states[{index}]", f"the state {state.name} cannot be reached"))
         if not state.final and all(source != state.name or target == state.name for source, target in edges):
             warnings.append(Problem(f"states[{index}]", f"the state {state.name} cannot be left"))
-    return warnings
+    return [*warnings, *doubts(template)]
+
+
+def doubts(template: Template) -> Iterator[Problem]:
+    """Yield the values that the ledger accepts, but that cannot mean what their author intended."""
+    for index, transition in enumerate(template.transitions):
+        if transition.attestations and (reason := attestation_problem(transition.attestations.kind)):
+            yield Problem(f"transitions[{index}].attestations", reason)
+        if time_match := _NOT_MILLISECONDS.search(re.sub("//.*", "", transition.guard or "")):
+            reason = f"{time_match[1] or time_match[2]} counts milliseconds, of which a day has 86400000"
+            yield Problem(f"transitions[{index}].guard", reason)
 
 
 def _is_possible(template: Template, transition: Transition, terms: Mapping[str, int]) -> bool:

@@ -54,7 +54,10 @@ def explain(template: Template, terms: Mapping[str, str] | None = None) -> list[
         if terms and variable.name in terms:
             sentences.append(f"The agreed {name} is {terms[variable.name]}.")
         elif variable.name in amount_names:
-            sentences.append(f"The proposal sets the {name}, an amount of money {bounds} minor units.")
+            default = "" if variable.value is None else f" The default is {variable.value} minor units."
+            sentences.append(
+                f"The proposal sets the {name}, an amount of money {bounds} minor units.{default}"
+            )
         elif variable.name in template.terms:
             sentences.append(f"The proposal sets the {name} {bounds}. The default is {variable.initial}.")
         else:

@@ -154,9 +154,14 @@ async def offer(
         checkers=[identity_id(checker_name) for checker_name in checker or ()],
         content=None if data is None else read_given(data, delivery.DATA_BYTES_MAX),
     )
+    lines = (
+        f"offer {listed_offer.id.hex()} is valid until {when(until)}",
+        f"The price is {await _format_price(session, listed_offer)}, and the patients get {description.share}%.",
+        *output.terms(description.terms),
+    )
     return Answer(
         {"offer": listed_offer.id.hex(), "until_ms": until},
-        f"offer {listed_offer.id.hex()} is valid until {when(until)}",
+        "\n".join(lines),
     )
 
 

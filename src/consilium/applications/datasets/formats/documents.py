@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar, get_args
 
@@ -57,6 +57,11 @@ NOTES: Final = ("id", "label", "note")
 """The keys in which an author may keep remarks. They have no effect."""
 LABELS: Final = (*NOTES, "title", "about")
 VISA_MEMBERS: Final = ("type", "value", "source", "by", "seconds")
+VISA_TYPES: Final = (
+    *("AcceptedTermsAndPolicies", "AffiliationAndRole", "ControlledAccessGrants"),
+    *("LinkedIdentities", "ResearcherStatus"),
+)
+VISA_ROLES: Final = ("self", "peer", "system", "so", "dac")
 OFFER_MEMBERS: Final = (
     *("codes", "DS", "GS", "countries", "RS", "TS", *NAMED, "fields", "view", "price", "currency"),
     *("patients_share_percent", "smallest", "patients", "deliver_within_days", "visas", *LABELS),
@@ -77,6 +82,7 @@ EXPECTED: Final = {
 }
 """The error message for each field whose value does not fit the ledger's type."""
 
+_LIST: Final = re.compile(r"[^\s,;]+(?:[,;] ?[^\s,;]+)+")
 _T = TypeVar("_T")
 _W = TypeVar("_W", bound=codec.Wire)
 
@@ -152,15 +158,18 @@ class DataRequest:
 
 
 def read_offer(raw: bytes, ontology: Ontology | None = None) -> OfferDescription:
-    """Parse an offer file. Raises `datasets.bad_offer` if it is invalid."""
+    """Parse an offer file. Raises `datasets.bad_offer` if it is invalid or has a doubtful value."""
     with strict.reading(
         _parse_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), "offer", NOTES
     ) as offer_json:
-        return offer_of(offer_json, ontology)
+        description = offer_of(offer_json, ontology)
+    if doubts := list(_doubts(description)):
+        raise BAD_OFFER("; ".join(doubts[:10]))
+    return description
 
 
 def offer_of(offer_json: Mapping[str, Any], ontology: Ontology | None = None) -> OfferDescription:
-    """Build an offer from parsed JSON, with the same checks on its values as `read_offer`."""
+    """Build an offer from parsed JSON. Unlike `read_offer`, this accepts doubtful values."""
     reader = _JsonFields(offer_json, BAD_OFFER)
     disease_ontology = ontology or Ontology()
     codes = [duo_codes.code(code_text) for code_text in reader.texts("codes")]
@@ -304,6 +313,8 @@ class _JsonFields:
             value = int(value)
         if value is None:
             return default
+        if not (name.endswith("percent") and value == 1):  # A share of 1.0 may mean all of it.
+            value = strict.whole_numbers(value)
         if type(value) is not int or not 0 <= value <= maximum:
             raise self.refusal(f"{name}: expected a whole number up to {maximum}")
         return value
@@ -321,6 +332,26 @@ class _JsonFields:
         if text not in choices:
             raise self.refusal(f"{name}: expected {' or '.join(choices)}, not {text[:64]!r}")
         return choices[text]
+
+
+def _doubts(offer: OfferDescription) -> Iterator[str]:
+    """Name the values that have a valid form, but that no request, visa or column would match."""
+    if "EU" in offer.terms.regions:
+        yield "GS: EU is not a country, so list its members"
+    for code in offer.terms.diseases:
+        if re.fullmatch(r"MONDO:(?![0-9]{7}$).*", code):
+            yield f"DS: {code} needs seven digits, as in MONDO:0005105"
+    for key, names in {**offer.named, "fields": offer.fields}.items():
+        # A name such as `University of California, Davis` has a comma too, but a list of ids has no other space.
+        for name in sorted(name for name in names if _LIST.fullmatch(name) and len(names) == 1):
+            if key == "fields" or re.search("[0-9@;]", name):
+                yield f"{key}: {name[:64]!r} may be a list, so write each entry as a string of its own"
+    for requirement in offer.demands:
+        if requirement.type not in VISA_TYPES and ":" not in requirement.type:
+            yield f"visas: the type {requirement.type[:64]!r} is neither a URL nor one of {', '.join(VISA_TYPES)}"
+        for role in requirement.by or ():
+            if role not in VISA_ROLES and ":" not in role:
+                yield f"visas: by {role[:64]!r} is not one of {', '.join(VISA_ROLES)}"
 
 
 def _parse_object(
@@ -343,6 +374,8 @@ def _parse_object(
             raise refusal(f"{name[:64]!r} is not one of {', '.join(allowed_keys)}")
         if member in values_by_member:
             raise refusal(f"the key {member} appears twice")
+        if member == "price" and isinstance(value, float):  # A float would turn 1.500 into 1.5.
+            value = text_files.read_json(raw, description, str)[name]
         values_by_member[member] = value
     return values_by_member
 

@@ -10,6 +10,7 @@ import pytest
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery, ontology
 from consilium.applications.datasets.tests.market import ASKED, OFFERED
+from consilium.formats import money
 from consilium.ledger.errors import Refused
 
 OBO = """format-version: 1.2
@@ -157,3 +158,32 @@ def test_two_deliveries_cannot_be_joined_by_pseudonym_or_row_order() -> None:
     names = [{line.partition(",")[0] for line in table} for table in tables]
     assert (len(names[0]), names[0] & names[1]) == (40, set())
     assert [line.partition(",")[2] for line in tables[0]] != [line.partition(",")[2] for line in tables[1]]
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ({"codes": ["GRU", "GS"], "GS": "EU"}, "list its members"),
+        ({"codes": "DS", "DS": "MONDO:5105"}, "seven digits"),
+        ({"codes": ["GRU", "US"], "US": "r-101, r-102"}, "US: .* may be a list"),
+        ({"fields": "age, sex, diagnosis"}, "fields: .* may be a list"),
+        ({"visas": [{"type": "Researcher Status"}]}, "neither a URL"),
+        ({"visas": [{"type": "ResearcherStatus", "by": "DAC"}]}, "by 'DAC'"),
+        ({"patients_share_percent": 0.2}, "whole number"),
+        ({"patients_share_percent": 1.0}, "whole number"),
+        ({"codes": ["GRU", "TS"], "TS": "2 years"}, "whole number"),
+        ({"codes": "HMB-IRB"}, "not a Data Use Ontology code"),
+    ],
+)
+def test_an_offer_with_a_doubtful_value_is_refused(change, reason):
+    with pytest.raises(Refused, match=reason):
+        documents.read_offer(json.dumps({"codes": "GRU"} | change).encode())
+
+
+def test_an_offer_keeps_the_digits_of_its_price_and_accepts_a_decimal_count():
+    offer = documents.read_offer(
+        b'{"codes": ["GRU", "IS"], "IS": "Charite, Berlin", "Price": 1.500, "currency": "eur", "smallest": 20.0}'
+    )
+    assert (offer.people_min, offer.named["IS"]) == (20, {"charite, berlin"})
+    with pytest.raises(Refused, match="may be 1500"):
+        money.minor_units(money.with_currency(offer.price)[0], 2)

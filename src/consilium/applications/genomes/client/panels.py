@@ -31,7 +31,7 @@ async def publish_panel(session: Session, folder: Path, version: int) -> bytes:
         Refused: `genomes.bad_panel`, and as `documents.publish`.
     """
     files = await asyncio.to_thread(panels.read_files, folder)
-    region_names(await asyncio.to_thread(panels.parse_panel, files))
+    region_names(await asyncio.to_thread(panels.load_panel, files))
     content = msgspec.json.encode(files)
     digest, _ = await published_documents.publish(
         session, content, DOCUMENT_NAME, version, "application/json"

@@ -6,6 +6,7 @@ import hashlib
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,7 @@ import msgspec
 from consilium.applications.genomes.errors import BAD_PANEL
 from consilium.applications.genomes.model.panel import Gene, Interval, Panel, Site, chromosome_name
 from consilium.client import read_given
-from consilium.formats import csv_reader, text_files
+from consilium.formats import csv_reader, strict, text_files
 
 REGIONS: Final = "regions.bed"
 POSITIONS: Final = "positions.csv"
@@ -23,6 +24,7 @@ PHENOTYPES: Final = "phenotypes.csv"
 FILES: Final = (REGIONS, POSITIONS, ALLELES, PHENOTYPES)
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 ALLELES_PER_GENE_MAX: Final = 1_000
+DOUBTS_SHOWN_MAX: Final = 10
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _SEQUENCE: Final = re.compile(r"[ACGT]+")
@@ -43,7 +45,7 @@ def read_panel(folder: Path) -> Panel:
     Raises:
         Refused: `genomes.bad_panel`, or `cli.unreadable` if a file is missing.
     """
-    return parse_panel(read_files(folder))
+    return load_panel(read_files(folder))
 
 
 def read_files(folder: Path) -> dict[str, str]:
@@ -55,12 +57,31 @@ def read_files(folder: Path) -> dict[str, str]:
     return files
 
 
-def decode_document(raw: bytes) -> Panel:
+def decode_document(raw: bytes, *, refuses_doubts: bool = False) -> Panel:
     """Parse a published panel, which is a JSON object with the text of each file."""
     try:
-        return parse_panel(msgspec.json.decode(raw, type=dict[str, str]))
+        return (load_panel if refuses_doubts else parse_panel)(msgspec.json.decode(raw, type=dict[str, str]))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise BAD_PANEL(f"the published document is not a panel: {error}") from None
+
+
+def load_panel(files: Mapping[str, str]) -> Panel:
+    """Parse a new panel, and refuse the values that it would misread. Raises Refused `genomes.bad_panel`."""
+    panel = parse_panel(files)
+    if doubts := list(
+        islice(chain(_definition_doubts(files), _phenotype_doubts(files, panel)), DOUBTS_SHOWN_MAX)
+    ):
+        raise BAD_PANEL("; ".join(doubts))
+    return panel
+
+
+def describe(panel: Panel) -> list[str]:
+    """Return a sentence on each of a panel's genes."""
+    return [
+        f"{gene.name} has {len(gene.sites)} positions, {len(gene.alleles)} alleles, and these phenotypes: "
+        f"{', '.join(sorted(set(gene.phenotypes.values()))) or 'none'}."
+        for gene in panel.genes
+    ]
 
 
 def parse_panel(files: Mapping[str, str]) -> Panel:
@@ -87,6 +108,39 @@ def parse_panel(files: Mapping[str, str]) -> Panel:
     ]
     digest = hashlib.sha256(msgspec.json.encode((regions, gene_definitions), order="sorted")).hexdigest()
     return Panel(regions, genes, digest)
+
+
+def _definition_doubts(files: Mapping[str, str]) -> Iterator[str]:
+    for name in (REGIONS, POSITIONS):
+        if re.search("(?i)GRCh37|hg19", files[name]) and not re.search("(?i)GRCh38|hg38", files[name]):
+            yield f"{name} names the build GRCh37, but its positions must be on GRCh38"
+    for location, row in _rows(POSITIONS, files[POSITIONS], "gene", "chromosome"):
+        if re.fullmatch(r"(?i)NC_.*|(chr)?(0[0-9]|2[3-6])", row["chromosome"]):
+            yield f"{location}: write the chromosome {row['chromosome']} by its name, such as chr7 or chrX"
+    reference_alleles: dict[str, str] = {}
+    for location, row in _rows(ALLELES, files[ALLELES], "gene", "allele", "differs_from_reference"):
+        positions = [difference.partition("=")[0] for difference in row["differs_from_reference"].split()]
+        if len(set(positions)) < len(positions):
+            yield f"{location}: a position is listed twice (write alternatives as A|G)"
+        if not positions and reference_alleles.setdefault(row["gene"], row["allele"]) != row["allele"]:
+            yield f"{location}: {row['allele'][:80]} has no variant, so it would equal the reference allele"
+
+
+def _phenotype_doubts(files: Mapping[str, str], panel: Panel) -> Iterator[str]:
+    """Name the misspelt genes and alleles. CPIC's tables also list alleles that a panel may leave out."""
+    alleles_by_gene = {gene.name: gene.alleles for gene in panel.genes}
+    for location, row in _rows(PHENOTYPES, files[PHENOTYPES], "gene", "diplotype"):
+        if (alleles := alleles_by_gene.get(gene := row["gene"])) is None:
+            yield f"{location}: {POSITIONS} has no gene {gene[:80]!r}"
+            continue
+        for name in sorted(set(map(str.strip, row["diplotype"].split("/"))) - alleles.keys()):
+            bare_name = name.removeprefix(gene).replace(" ", "").lstrip("*")
+            if any(f"{prefix}{bare_name.upper()}" in alleles for prefix in ("", "*", f"{gene}*")):
+                yield f"{location}: write the allele {name[:80]!r} as {ALLELES} does"
+            else:
+                strict.note(
+                    f"{ALLELES} does not define {gene} {name}, so its rows in {PHENOTYPES} have no effect."
+                )
 
 
 @contextmanager

@@ -65,6 +65,7 @@ from consilium.applications.questions.model import design, design_checks
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.matching import report_sensitive_terms, unknown_counts
 from consilium.applications.questions.model.rows import Row, columns
+from consilium.applications.questions.model.secure import formula
 from consilium.applications.questions.model.secure.analysis import StopAggregation
 from consilium.applications.questions.model.secure.values import Missing
 from consilium.client import (
@@ -546,6 +547,7 @@ async def aggregate(
     await _dry_run(session, "questions.aggregate", body)
     await asyncio.to_thread(reports.analysis_of, first_table.design, model)
     if model is not None:
+        formula.read_file(model, first_table.design)
         document_digest = await _publish_document(session, model)
         body = version_2.Aggregate(body.aggregation, document_digest, body.tables, until_ms)
     await _submit(session, "questions.aggregate", body)

@@ -21,7 +21,7 @@ from consilium.applications.questions.model.rows import Row, row
 from consilium.applications.questions.model.sources import AGE, SEX
 from consilium.applications.questions.model.view_values import ViewValues
 from consilium.client import RESEARCH, Session, chart_for, in_parts
-from consilium.formats import Resource, age_in_years, codes_of, strict, terminology
+from consilium.formats import Resource, age_in_years, codes_of, missing_data, strict, terminology
 
 
 async def read(
@@ -95,8 +95,7 @@ class ChartReader:
             return _unanimous_value(
                 str(resource["gender"])
                 for resource in patient_resources
-                # US Core requires the element, so a record without a sex has `unknown` and a data-absent reason.
-                if resource.get("gender") and not (resource["gender"] == "unknown" and "_gender" in resource)
+                if resource.get("gender") and not missing_data.is_placeholder(resource, "gender")
             )
         birth_dates = [
             str(resource["birthDate"]) for resource in patient_resources if resource.get("birthDate")

@@ -10,7 +10,7 @@ from consilium.applications.questions.errors import BAD_QUESTIONS
 from consilium.applications.questions.model import design, sources
 from consilium.applications.questions.model.design import Column, Design, Filter
 from consilium.applications.questions.model.matching import UNKNOWN
-from consilium.formats import query_terms, recognition, strict
+from consilium.formats import query_terms, recognition, strict, terminology
 from consilium.ledger.api import Refused
 
 _CONDITION: Final = re.compile(r"^(?:[<>≤≥]=?|!=|not )|[,;]| or ")
@@ -57,13 +57,18 @@ def _column_problems(column: Column, spec: Mapping[str, Any]) -> Iterator[str]:
         yield from (_rounding_problem(column, spec[key]) for key in ("from", "to") if key in spec)
         yield query_terms.unit_problem(column.unit)
         yield "a number column has one value, not `several`" if spec.get("several") else ""
+    is_age = (column.source or column.name).casefold() == sources.AGE and not column.view
+    if is_age and terminology.ucum(column.unit) not in ("", "a"):
+        yield "a chart gives the age in years, so omit the `unit`, or rename a column of your own table"
     if column.source and not column.view:
         try:
             source = sources.source_of(column)
         except Refused as refusal:
             yield refusal.detail.partition(": ")[2]
             return
-        yield query_terms.problem_of(source.code, source.kinds) if source.code else ""
+        if source.kinds == (sources.SEX,) and not {"female", "male"} & set(column.values or ["male"]):
+            yield "a chart gives the sex as female or male, so list those `values`"
+        yield query_terms.measurement_problem(source.code) if source.code else ""
         if column.kind == "words":
             yield from (
                 query_terms.problem_of(term, source.kinds) for term in column.values if not source.code

@@ -29,6 +29,7 @@ from consilium.applications.questions.tests.risk_fixtures import MODEL, OUTCOME,
 from consilium.client import published_documents as documents, research
 from consilium.client.operations.network import governance
 from consilium.client.wallet import Wallet
+from consilium.formats import missing_data
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import code_of, network
@@ -83,7 +84,11 @@ def test_inputs_are_converted_to_the_models_units_and_shown_with_their_sources()
         ({"old weight": weight(90, "2026-06-01")}, "weight", "conflicts"),
         ({"weight": weight(300, "2026-06-01")}, "weight", "outside the model's range of 30.0 to 250.0"),
         ({"patient": RECORDS["patient"] | {"gender": "unknown"}}, "sex", "knows only female, male"),
-        ({"patient": RECORDS["patient"] | {"gender": "unknown", "_gender": {}}}, "sex", "no reliable value"),
+        (
+            {"patient": RECORDS["patient"] | {"gender": "unknown", "_gender": missing_data.unknown()}},
+            "sex",
+            "no reliable value",
+        ),
         ({"patient": RECORDS["patient"] | {"birthDate": "2020-01-01"}}, "age", "outside the model's range"),
         (
             {"asthma": RECORDS["asthma"] | {"code": concept("urn:local|4711")}},

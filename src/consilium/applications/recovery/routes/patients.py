@@ -18,10 +18,9 @@ from consilium.applications.recovery.routes.details import Details, Text, with_d
 from consilium.applications.recovery.routes.majority import latest_term_end_ms
 from consilium.client import CertifiedState, Session, events_of
 from consilium.contracts.api import compartments_of, has_strict_powers, managed, representation, settings
-from consilium.formats import person_matching
+from consilium.formats import missing_data, person_matching
 from consilium.ledger.api import Refused
 
-_DATA_ABSENT_REASON: Final = "http://hl7.org/fhir/StructureDefinition/data-absent-reason"
 RECORDING_POLL: Final = Retry(first_s=0.1, max_s=0.5, within_s=45)
 RECORDED_EVENTS: Final = ("writing.recorded", "writing.unfounded")
 OPENED_EVENT: Final = "records.compartments_opened"
@@ -162,7 +161,7 @@ async def register(context: Context, request: Request) -> Response:
             "id": f"new-{context.idempotency_key}",
             "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": record_number}],
             "gender": "unknown",  # US Core requires the element, and reception does not ask for it.
-            "_gender": {"extension": [{"url": _DATA_ABSENT_REASON, "valueCode": "unknown"}]},
+            "_gender": missing_data.unknown(),
         }
         (reference,) = await context.file(with_details(resource, registration))
         patient = bytes.fromhex(reference.removeprefix("Patient/"))

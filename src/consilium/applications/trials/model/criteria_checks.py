@@ -61,7 +61,7 @@ def _problems(group: Group) -> Iterator[tuple[str, str]]:
     if group.age == Age():
         yield "age", "it needs `from` or `below`, because it would apply to every age"
     for index, limits in enumerate(group.measurements):
-        yield f"measurements[{index}].code", query_terms.problem_of(limits.code, ("Observation",))
+        yield f"measurements[{index}].code", query_terms.measurement_problem(limits.code)
         yield f"measurements[{index}].unit", query_terms.unit_problem(limits.unit)
         if not terminology.analyte_of(terminology.Matcher().concept_of(limits.code).codes):
             continue

@@ -6,6 +6,7 @@ import pytest
 
 from consilium.applications.trials.model import criteria_checks, eligibility
 from consilium.applications.trials.routes.settings import Settings, Study, Visit
+from consilium.formats import terminology
 from consilium.ledger.api import Refused
 
 
@@ -58,6 +59,8 @@ def test_a_criterion_is_described_as_it_is_read(who, expected):
         ({"diagnoses": ["snomd|44054006"]}, "unknown code system"),
         ({"diagnoses": ["44054006 |Diabetes mellitus type 2|"]}, "not one code"),
         ({"age": {}}, "every age"),
+        (measurement("HbA1c", "%"), "is a name.*4548-4"),
+        (measurement("serum ferritin", "ug/L"), "is a name"),
         (measurement("4548-4", "percent of Hb"), "not a known unit"),
         (measurement("4548-4", ""), "only a score"),
     ],
@@ -91,3 +94,12 @@ def test_a_criterion_that_would_match_nobody_refuses_only_a_new_file(who, reason
     with pytest.raises(Refused, match=reason):
         criteria_checks.read_file(criteria(**who))
     assert eligibility.read(criteria(**who)).title == "A trial"
+
+
+@pytest.mark.parametrize(
+    ("read", "term"), [(criteria_checks.read_file, "name:MMSE"), (eligibility.read, "MMSE")]
+)
+def test_a_declared_name_and_a_published_name_match_a_result_without_a_code(read, term):
+    (limits,) = read(criteria(**measurement(term, ""))).who.measurements
+    result = {"resourceType": "Observation", "status": "final", "code": {"text": "MMSE"}, "valueInteger": 24}
+    assert len(terminology.latest([result], limits.code, terminology.Matcher())) == 1

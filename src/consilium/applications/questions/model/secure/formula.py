@@ -18,7 +18,7 @@ import msgspec
 from consilium.applications.questions.errors import BAD_MODEL
 from consilium.applications.questions.model.design import CHARS_MAX, Column, Design, Filter, word
 from consilium.applications.questions.model.secure.values import Values, holds, listed_terms, value_at
-from consilium.formats import text_files
+from consilium.formats import money, text_files
 
 TERMS_MAX: Final = 30
 """The maximum number of coefficients besides the intercept."""
@@ -94,6 +94,16 @@ def read(raw: bytes, study: Design) -> Formula:
     formula = Formula(definition, (outcome, *variables))
     if len(formula.terms) > TERMS_MAX:
         raise BAD_MODEL(f"the model has {len(formula.terms)} coefficients; the limit is {TERMS_MAX}")
+    return formula
+
+
+def read_file(raw: bytes, study: Design) -> Formula:
+    """Parse a new model file as `read` does, but refuse a threshold with two readings, such as `1.500`."""
+    formula = read(raw, study)
+    column_index, _, operand = _split(formula.definition.outcome, study)
+    column = study.columns[column_index]
+    if column.kind == "number" and column.digits < 3 and (reason := money.ambiguity(operand, column.digits)):
+        raise BAD_MODEL(f"the outcome's threshold: {reason}")
     return formula
 
 
