@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from difflib import get_close_matches
 from typing import Final, NamedTuple
 
@@ -15,17 +16,9 @@ from consilium.applications.claims.model import code_patterns
 from consilium.applications.claims.model.code_patterns import CodePattern
 from consilium.applications.claims.model.plan_terms import Criterion, Plan, PlanFile, Service
 from consilium.applications.claims.model.totals import in_words
-from consilium.formats import as_utf8, terminology
+from consilium.formats import as_utf8, attestation_problem, terminology
 
 DOUBTS_SHOWN_MAX: Final = 10
-EVIDENCE_KINDS: Final = (
-    "claims.confirmed",
-    "prescription.filled",
-    "vaccination.given",
-    "visit.attended",
-    "visit.kept",
-)
-"""The usual attestations of a service. A plugin may add others, so only a near miss is doubtful."""
 _TYPO_SIMILARITY: Final = 0.85
 _SHORT_SYSTEM_NAMES: Final = ("cpt", "cdt", "hcpcs", "icd10", "loinc", "ndc", "rxnorm", "snomed")
 _NUMERIC_MODIFIER: Final = re.compile(r"2[2-7]|3[23]|47|5[0-9]|6[236]|7[346-9]|8[0-2]|9[0-35-79]")
@@ -53,6 +46,23 @@ def doubtful_values(plan_file: PlanFile) -> list[str]:
     return [plan_file.locate(path, reason) for path, reason in doubts]
 
 
+def corrected_values(plan_file: PlanFile) -> list[str]:
+    """Name each range, list and modifier, which releases before 0.5.0 misread, with its present meaning."""
+    if any(service.modifiers or service.places for service in plan_file.plan.services):
+        return []  # Those releases could not publish this plan.
+    messages = []
+    for path, code in _codes_by_path(plan_file.plan).items():
+        with suppress(ValueError):  # `doubtful_values` names a code that cannot be parsed.
+            patterns = code_patterns.parse(code)
+            if len(patterns) > 1 or patterns[0].last or patterns[0].modifiers:
+                reason = (
+                    f"this now means {', '.join(map(str, patterns))}. Releases before 0.5.0 read at most its first "
+                    "code, so review any claims that they decided"
+                )
+                messages.append(plan_file.locate(path, reason))
+    return messages
+
+
 def describe(plan: Plan) -> list[str]:
     """Return a sentence on the plan's yearly terms, and one on each entry and criterion."""
     maximum, period = plan.patient_pays_at_most, plan.bill_within
@@ -72,25 +82,30 @@ def describe(plan: Plan) -> list[str]:
 # --- doubts -----------------------------------------------------------------------------------------------------------
 
 
-def _doubtful_codes(plan: Plan) -> Iterator[tuple[str, str]]:
+def _codes_by_path(plan: Plan) -> dict[str, str]:
+    codes_by_path: dict[str, str] = {}
     for service_index, service in enumerate(plan.services):
         path = f".services[{service_index}]"
-        codes_by_path = {f"{path}.codes[{index}]": code for index, code in enumerate(service.codes)}
+        codes_by_path |= {f"{path}.codes[{index}]": code for index, code in enumerate(service.codes)}
         for criterion_index, criterion in enumerate(service.criteria):
             criterion_path = f"{path}.criteria[{criterion_index}]"
             for index, code in enumerate(criterion.diagnoses):
                 codes_by_path[f"{criterion_path}.diagnoses[{index}]"] = code
             for index, finding in enumerate(criterion.findings):
                 codes_by_path[f"{criterion_path}.findings[{index}].code"] = finding.code
-        for code_path, code in codes_by_path.items():
-            try:
-                for pattern in code_patterns.parse(code):
-                    _check_pattern(pattern)
-            except ValueError as error:
-                yield code_path, str(error)
-        for kind in set(service.evidence).difference(EVIDENCE_KINDS):
-            for known_kind in get_close_matches(kind, EVIDENCE_KINDS, 1, _TYPO_SIMILARITY):
-                yield f"{path}.evidence", f"{kind} is unknown; did you mean {known_kind}?"
+    return codes_by_path
+
+
+def _doubtful_codes(plan: Plan) -> Iterator[tuple[str, str]]:
+    for code_path, code in _codes_by_path(plan).items():
+        try:
+            for pattern in code_patterns.parse(code):
+                _check_pattern(pattern)
+        except ValueError as error:
+            yield code_path, str(error)
+    for index, service in enumerate(plan.services):
+        for problem in filter(None, map(attestation_problem, service.evidence)):
+            yield f".services[{index}].evidence", problem
 
 
 def _check_pattern(pattern: CodePattern) -> None:

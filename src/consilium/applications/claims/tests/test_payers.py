@@ -28,6 +28,7 @@ from consilium.applications.claims.tests.town import (
     town,
     visit,
 )
+from consilium.applications.claims.workflows.previous_payers import previous_payers
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
 
@@ -123,3 +124,66 @@ async def test_the_second_payer_receives_the_first_claims_evidence(there: Town) 
     (came,) = news.came
     assert came.text.evidence is not None
     assert came.text.evidence == first.text.evidence
+
+
+def adjudications(**amounts):
+    return [
+        {"category": {"coding": [{"code": name}]}, "amount": {"value": value, "currency": "USD"}}
+        for name, value in amounts.items()
+    ]
+
+
+def after_outside_payer(*, is_contained=True, **elements):
+    """Return a claim to the second payer, with the response of a first payer that is not a member."""
+    response = {"resourceType": "ClaimResponse", "id": "first", "insurer": {"display": "Acme"}, **elements}
+    reference = {"reference": "#first" if is_contained else "ClaimResponse/first"}
+    insurance = [
+        {
+            "sequence": 1,
+            "focal": False,
+            "coverage": {"reference": "Coverage/acme"},
+            "claimResponse": reference,
+        },
+        {"sequence": 2, "focal": True, "coverage": {"reference": "Coverage/cov"}},
+    ]
+    if is_contained:
+        return billed(insurance=insurance, contained=[response])
+    entries = [{"resource": resource} for resource in (billed(insurance=insurance), response)]
+    return {"resourceType": "Bundle", "type": "collection", "entry": entries}
+
+
+PAID_8_OF_30 = adjudications(eligible=30, benefit=8)
+
+
+@pytest.mark.parametrize(
+    "elements",
+    [
+        {"total": PAID_8_OF_30},
+        {"total": PAID_8_OF_30, "is_contained": False},
+        {"item": [{"itemSequence": 1, "adjudication": PAID_8_OF_30}]},
+        {"item": [{"itemSequence": 7, "adjudication": PAID_8_OF_30}]},
+        {"total": adjudications(eligible=30), "payment": {"amount": {"value": 8, "currency": "USD"}}},
+    ],
+)
+async def test_after_an_outside_payer_a_fhir_claim_gets_at_most_the_rest(there: Town, elements) -> None:
+    await there.send(after_outside_payer(**elements))
+    (claim,) = (await there.news(PLAN)).came
+    assert previous_payers(claim.text) == [("Acme", 8_00, 22_00, False)]
+    assert parsers.reply(claim, None, TODAY).paid == 22_00
+    reply = (await there.payer().answer(await there.payer().decide(claim), claim)).reply.reply
+    assert (reply.outcome, reply.allowed) == ("granted", 30_00)
+
+
+@pytest.mark.parametrize(
+    "elements",
+    [{}, *({"total": PAID_8_OF_30} | change for change in ({"outcome": "queued"}, {"status": "cancelled"}))],
+)
+async def test_an_outside_response_must_be_final_and_state_its_payment(there: Town, elements) -> None:
+    with pytest.raises(Refused, match="outside the network"):
+        await there.send(after_outside_payer(**elements))
+
+
+async def test_an_attached_response_cannot_hide_a_claim_to_a_member(there: Town) -> None:
+    await there.send(billed("2", cover="cov2", insurer=party("other")))
+    with pytest.raises(Refused, match="billed_to_another_payer"):
+        await there.send(after_outside_payer(total=PAID_8_OF_30))

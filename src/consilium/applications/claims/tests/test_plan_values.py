@@ -196,3 +196,14 @@ def test_a_slip_with_a_valid_form_refuses_only_a_new_plan(entry, advice):
     with pytest.raises(Refused, match=f"line 2.*{advice}"):
         loaded(entry)
     assert len(plan_terms.PlanFile(plan_text(entry)).plan.services) == 1
+
+
+async def test_doctor_names_the_published_codes_whose_meaning_was_corrected():
+    raw = plan_text(
+        {"codes": [f"{CPT}|{code}" for code in ("72141-72158", "71046-26", "70551, 70552", "99213")]}
+    )
+    async with network() as care:
+        await documents.publish(care.north, raw, "gold", 1, "application/json")
+        messages = await hooks.doubtful_values(None, care.north.rpc, care.north.identity)
+    for message, meaning in zip(messages, ("72141 to 72158", "with modifier 26", "70552"), strict=True):
+        assert f"{meaning}. Releases before 0.5.0" in message

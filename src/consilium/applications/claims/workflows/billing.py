@@ -61,6 +61,7 @@ from consilium.applications.claims.errors import (
 from consilium.applications.claims.formats.fhir_details import with_places
 from consilium.applications.claims.formats.fhir_explanation import original
 from consilium.applications.claims.formats.fhir_patients import is_same_patient, patient_of
+from consilium.applications.claims.formats.fhir_prior_payments import attached_reply
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Plan, Used as Spent, last_day_to_bill, used
 from consilium.applications.claims.model.authorisations import services
@@ -339,7 +340,12 @@ class Billing:
                 if known_claim.provider == self.session.identity
             ]
             if not own_claims or own_claims[-1].reply is None:
-                raise EARLIER_SILENT(", ".join(insurance.coverage))
+                if attached_reply(bill, insurance) is not None:
+                    continue
+                raise EARLIER_SILENT(
+                    f"{', '.join(insurance.coverage)}; if that payer is outside the network, include its final "
+                    "ClaimResponse with the amount paid"
+                )
             claim_id = own_claims[-1].id
             replies.append(own_claims[-1].reply)
             evidence = evidence or own_claims[-1].text.evidence

@@ -84,7 +84,7 @@ from consilium.applications.claims.model.services import LATEST_ZONE_LAG
 from consilium.applications.claims.workflows import duplicates
 from consilium.applications.claims.workflows.billing import as_priced, resume, used_on
 from consilium.applications.claims.workflows.payer_match import PayerCheck
-from consilium.applications.claims.workflows.previous_payers import earlier_replies
+from consilium.applications.claims.workflows.previous_payers import earlier_replies, payer_rank
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import (
     Session,
@@ -301,7 +301,7 @@ class PayerService:
             else None
         )
         previous_replies = earlier_replies(claim.text)
-        if hold_reason is None and not previous_replies and reports_prior_payment(bill):
+        if hold_reason is None and len(previous_replies) < max(payer_rank(bill), reports_prior_payment(bill)):
             hold_reason = reasons.OUTSIDE_PAYER
         is_appeal = state is not None and state.appealed is not None
         criteria_apply = (

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from consilium.applications.claims.formats.fhir_prior_payments import attached_reply
 from consilium.applications.claims.formats.x12_names import reports_prior_payment
-from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.model.documents import Bill, Reply, same
 from consilium.applications.claims.model.prior_payments import prior_payments
 from consilium.applications.claims.model.private_data import BillText
 
@@ -23,14 +24,29 @@ class PreviousPayer(NamedTuple):
 
 
 def earlier_replies(claim_content: BillText) -> list[Reply]:
-    """Return the signed responses that a claim includes, or the payments in its 837 if that names more payers."""
+    """Return the signed responses that a claim includes, with the payments that its provider reports."""
     signed_replies = [signed_reply.reply for signed_reply in claim_content.earlier]
     if not reports_prior_payment(claim_content.bill):
-        return signed_replies
+        return _with_attached(claim_content.bill, signed_replies)
     # The X12 model is slow to import, and most commands never need it.
     from consilium.applications.claims.formats.x12_prior_payments import reported_replies
 
     return max(signed_replies, reported_replies(claim_content.bill), key=len)
+
+
+def payer_rank(bill: Bill) -> int:
+    """Return the number of coverages that a claim lists before the one that it bills."""
+    return next((rank for rank, insurance in enumerate(bill.insurance) if insurance.is_this), 0)
+
+
+def _with_attached(bill: Bill, signed_replies: list[Reply]) -> list[Reply]:
+    """Insert the responses of outside payers. An attachment never takes the place of a signed response."""
+    replies = list(signed_replies)
+    for rank, insurance in enumerate(bill.insurance[: payer_rank(bill)]):
+        is_known = any(same(insurance.answer, reply.names) for reply in replies)
+        if not is_known and (outside_reply := attached_reply(bill, insurance)) is not None:
+            replies.insert(rank, outside_reply)
+    return replies
 
 
 def previous_payers(claim_content: BillText) -> list[PreviousPayer]:
@@ -39,7 +55,7 @@ def previous_payers(claim_content: BillText) -> list[PreviousPayer]:
     is_signed = len(replies) == len(claim_content.earlier)
     return [
         PreviousPayer(
-            "" if is_signed else reply.payer[0].removeprefix("|"),
+            "" if is_signed else next(iter(reply.payer), "").rpartition("|")[2],
             reply.paid or 0,
             sum(payment.left for payment in prior_payments(claim_content.bill, replies[:count]).values()),
             is_signed,

@@ -82,7 +82,8 @@ async def doubtful_plans(rpc: RpcClient, publisher: bytes) -> list[str]:
         if b'"pays_percent"' not in raw:  # The document is not a plan.
             continue
         try:
-            doubts = plan_review.doubtful_values(PlanFile(raw))
+            plan_file = PlanFile(raw)
+            doubts = plan_review.doubtful_values(plan_file) + plan_review.corrected_values(plan_file)
         except Refused as refusal:
             doubts = [refusal.words]
         messages += [f"The benefit plan {about.name} (version {about.version}), {doubt}" for doubt in doubts]

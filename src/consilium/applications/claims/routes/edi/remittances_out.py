@@ -24,6 +24,7 @@ from consilium.applications.claims.routes.edi.claim_documents import KeptClaim, 
 from consilium.applications.claims.routes.edi.claims_out import claim_number, member_party
 from consilium.applications.claims.routes.edi.parties import Directory
 from consilium.applications.claims.routes.edi.remittances_in import DENIED, REVERSED, stored_payment
+from consilium.applications.claims.workflows.previous_payers import earlier_replies, payer_rank
 
 _DENIALS: Final = {
     reasons.ANOTHER_PAYER.name: "109",
@@ -171,7 +172,11 @@ def _paid_claim(settled_claim: SettledClaim, x12_claim: KeptClaim | None) -> x12
     if payment is not None and not settled_claim.is_recoupment and payment.claim.paid == amount:
         return payment.claim
     days = [day for line in bill.lines for day in (line.first_day, line.last_day) if day is not None]
-    rank = x12_claim.policy.rank if x12_claim and x12_claim.policy else "PST"[min(len(claim.text.earlier), 2)]
+    rank = (
+        x12_claim.policy.rank
+        if x12_claim and x12_claim.policy
+        else "PST"[min(len(earlier_replies(claim.text)), 2)]
+    )
     is_denied = reply is not None and reply.outcome != "granted"
     paid_claim = x12.PaidClaim(
         id=x12_claim.claim.id if x12_claim else claim_number(claim),
@@ -243,7 +248,7 @@ def _line(claim: KnownClaim, line: Line, decision: Decided, x12_claim: KeptClaim
         reason = _reason(decision.reasons, _DENIALS, _OTHER_DENIAL)
         adjustments = [("PR", reason, patient_share), ("CO", reason, line.net - paid_amount - patient_share)]
     else:
-        is_secondary = bool(claim.text.earlier) or reports_prior_payment(bill)
+        is_secondary = bool(claim.text.earlier or payer_rank(bill)) or reports_prior_payment(bill)
         earlier_payment = max((decision.allowed or 0) - paid_amount - patient_share, 0) if is_secondary else 0
         shares = (shares_of(decision) or CostShares()).limited_to(patient_share)
         other_reasons = [name for name in decision.reasons if not any(shares) or name not in _COST_SHARES]
