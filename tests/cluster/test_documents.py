@@ -22,6 +22,7 @@ async def test_a_document_published_on_one_node_can_be_fetched_from_another(tmp_
         publish = ("documents", "publish", str(file), "--node", desk.node(0), "--name", "claims.rules")
         made = await desk.run(*publish, "--version", "1")
         await desk.refused("documents.published_already", *publish, "--version", "1")
+        await desk.refused("prescription.bad_rules", *publish[:-1], "prescription.de", "--version", "1")
         other = cluster.nodes[2].url()
         async with RpcClient(other) as rpc:
             await rpc.wait(bytes.fromhex(made["transaction"]), certified=True)

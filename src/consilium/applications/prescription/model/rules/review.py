@@ -70,7 +70,7 @@ def _doubts(kind: Kind, earlier_kinds: Sequence[Kind]) -> Iterator[str]:
 
 def _marker_doubts(groups: Sequence[Sequence[str]]) -> Iterator[str]:
     if sum(any(map(_SCHEDULE.fullmatch, markers)) for markers in groups) > 1:
-        yield "a drug would need two schedules at once, so put the alternatives in one list"
+        yield "a drug would need two schedules, so put the alternatives in one list"
     for markers in groups:
         if not markers:
             yield "an empty list matches no prescription"
