@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import gc
 import json
+import math
 import os
 import sys
 import time
@@ -46,6 +47,14 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     option(
         "--only", nargs="+", default=(), metavar="GROUP", help="add only these groups to the basic actions"
     )
+    option(
+        "--until-failure",
+        type=float,
+        nargs="?",
+        const=math.inf,
+        metavar="CPU_SECONDS",
+        help="run consecutive seeds in one process, until one fails or they have used this much CPU time",
+    )
     option("--shrink", type=int, default=SHRINK_RUNS_MAX, metavar="RUNS", help="0 skips the replays too")
     option(
         "--save", metavar="NAME", help="save the first failure as the test tests/simulation/stories/NAME.json"
@@ -53,6 +62,7 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     option("--replay", type=Path, metavar="FILE", help="run a saved story instead of seeds")
     option("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     option("--json", action="store_true", help="print one JSON object")
+    option("--quiet", action="store_true", help="print only the failures")
     option("--verbose", action="store_true", help="print each step and warning, in one process")
     return parser.parse_args(words)
 
@@ -66,6 +76,19 @@ def run_seed(seed: int, arguments: argparse.Namespace) -> tuple[Outcome, Failure
     return outcome, investigate(outcome, arguments.shrink) if outcome.invariant and arguments.shrink else None
 
 
+def run_until_failure(
+    seeds: Iterator[int], arguments: argparse.Namespace
+) -> Iterator[tuple[Outcome, Failure | None]]:
+    """Yield each seed's result, up to the first failure or the story that reaches the CPU limit."""
+    cpu_s = 0.0
+    for seed in seeds:
+        outcome, failure = run_seed(seed, arguments)
+        yield outcome, failure
+        cpu_s += outcome.cpu_s
+        if outcome.invariant or cpu_s >= arguments.until_failure:
+            return
+
+
 def run_all(arguments: argparse.Namespace) -> Iterator[tuple[Outcome, Failure | None]]:
     """Yield the result of each seed as it ends."""
     if arguments.replay:
@@ -76,6 +99,11 @@ def run_all(arguments: argparse.Namespace) -> Iterator[tuple[Outcome, Failure | 
     if arguments.minutes is not None:
         deadline_s = time.monotonic() + arguments.minutes * 60
         seeds = takewhile(lambda seed: time.monotonic() < deadline_s, count(int(first_seed)))
+    if arguments.until_failure is not None:
+        yield from run_until_failure(
+            count(int(first_seed)) if arguments.minutes is None else seeds, arguments
+        )
+        return
     if arguments.jobs == 1 or arguments.verbose:
         yield from (run_seed(seed, arguments) for seed in seeds)
         return
@@ -175,7 +203,7 @@ def main(words: Sequence[str]) -> int:
     report = report_of(outcomes, failures, time.monotonic() - started_s)
     if arguments.json:
         print(json.dumps(report, indent=2))
-    else:
+    elif not arguments.quiet:
         print(
             *(f"{name}: {value}" for name, value in report.items() if name not in JSON_ONLY),
             sep="\n",

@@ -4,7 +4,7 @@
     scripts/mutants --hand 3 --random 3     three of each kind, selected by the same seed
     scripts/mutants --only "ring"           mutants whose name contains this text
     scripts/mutants --list                  list the mutants and their locations
-    scripts/mutants --network               earlier faults of the product, which the network simulator must find
+    scripts/mutants --network               faults of the product, which the network simulator must find from a random seed
 
 The exit status is 1 if a mutant survives, and 2 if a test or suite that killed a mutant also fails without it.
 """
@@ -16,6 +16,7 @@ import json
 import os
 import queue
 import re
+import secrets
 import sys
 import time
 from collections import Counter
@@ -30,6 +31,7 @@ from tests.mutants.catalogue import Drawn, Mutant, at_random, by_hand, chosen
 from tests.mutants.ground import Ground, Suite, all_of, suites_for, tests
 from tests.mutants.operators import lot
 
+RANDOM_SEED_MAX = 10**9
 TEST_ID = re.compile(r"tests/[\w/]+\.py(::\w+)+")
 """A test's id without its parameters."""
 
@@ -56,12 +58,25 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--random", type=int, default=32, metavar="N", help="number of random faults (default 32)"
     )
-    parser.add_argument("--seed", type=int, default=1, help="seed of the random faults (default 1)")
+    parser.add_argument(
+        "--seed",
+        type=int,
+        help="seed of the random faults (default 1), or the first seed of --network (default random)",
+    )
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="number of parallel jobs")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     parser.add_argument("--list", action="store_true", help="list the faults without testing them")
     parser.add_argument("--network", action="store_true", help="test the network simulator, and print JSON")
-    return parser.parse_args()
+    parser.add_argument(
+        "--cpu-seconds",
+        type=float,
+        default=network.SEARCH_CPU_S,
+        help="how long --network searches for each mutant (default %(default)g)",
+    )
+    arguments = parser.parse_args()
+    if arguments.seed is None:
+        arguments.seed = secrets.randbelow(RANDOM_SEED_MAX) if arguments.network else 1
+    return arguments
 
 
 def describe_mutant(mutant: Mutant) -> str:
@@ -171,7 +186,8 @@ def check_network_simulator(arguments: argparse.Namespace) -> int:
     if arguments.list:
         print("\n".join(describe_mutant(fault.mutant) for fault in faults))
         return 0
-    report = network.check(faults)
+    print(f"To repeat this search, add --seed {arguments.seed}.", file=sys.stderr, flush=True)
+    report = network.check(faults, arguments.seed, arguments.cpu_seconds)
     print(json.dumps(report, indent=2))
     return 2 if report["fail_without_a_mutant"] else 1 if report["missed"] else 0
 
