@@ -77,9 +77,18 @@ def without_overlaps(story: dict[str, Any]) -> dict[str, Any]:
     """Return a saved story in which each action begins after the previous one has ended."""
     steps = [
         {key: value for key, value in step.items() if key not in ("overlap", "begins_ms")}
-        for step in story["steps"]
+        for saved_step in story["steps"]
+        for step in _single_actions(saved_step)
     ]
     return story | {"steps": steps}
+
+
+def _single_actions(step: dict[str, Any]) -> list[dict[str, Any]]:
+    """Split the step in which two pharmacies dispense at once."""
+    if step["action"] != "prescription.Race":
+        return [step]
+    dispense = step | {"action": "prescription.Dispense", "amount": 20}
+    return [dispense | {"name": f"race-{pharmacy}", "pharmacy": pharmacy} for pharmacy in ("North", "South")]
 
 
 @contextmanager

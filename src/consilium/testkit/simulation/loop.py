@@ -12,7 +12,7 @@ from contextvars import Context, ContextVar, copy_context
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, Literal
 from weakref import WeakKeyDictionary
 
 from consilium.runtime.periodic import share_wakeups
@@ -29,6 +29,16 @@ STRIDE_REST_S: Final = 0.3
 """The time that passes normally after each jump of `hurry`. It is enough for a transaction and its certification."""
 DELAYS_S: Final = (0.0,) * 30 + (0.001, 0.002, 0.003, 0.005, 0.008, 0.013, 0.02, 0.05, 0.1, 0.25)
 """The delays of calls while actions overlap. During the longest ones, another action can begin and end."""
+Pause = Literal["request", "response", "database write", "thread"]
+"""The places at which a call can be delayed."""
+SLOW_PAUSES: Final[tuple[Pause | None, ...]] = (None, None, "response", "database write")
+SLOW_DELAYS_S: Final = {"response": (0.0, 0.0, 0.05, 0.2), "database write": (0.0, 0.0, 0.1, 1.1, 1.1)}
+"""In some overlaps, one kind of call is slow at the gateways, so that a check is long past when they act on it.
+
+A node applies an erasure to the database up to a second after its block, so a write must be able to wait longer.
+"""
+RARE_DELAYS_S: Final = (0.0,) * 60 + (0.001, 0.003, 0.01, 0.05)
+"""The delays of threads, and of all other calls while one kind is slow."""
 
 current_process: ContextVar[Process | None] = ContextVar("simulated process", default=None)
 
@@ -116,8 +126,8 @@ class SimulatedLoop(VirtualTimeLoop):
         self._dialled: WeakKeyDictionary[socket.socket, MemoryTransport] = WeakKeyDictionary()
         self._task_numbers = count()
         self._selector.select = self._advance  # type: ignore[attr-defined]
-        self.delays: Random | None = None
-        """Chooses the delays of calls while actions overlap."""
+        self._delays: Random | None = None
+        self._slow_pause: Pause | None = None
         self.trace_hash = hashlib.sha256()
         """The hash of all messages so far, with their times."""
 
@@ -133,9 +143,26 @@ class SimulatedLoop(VirtualTimeLoop):
         """Add a message to the trace by which two runs are compared."""
         self.trace_hash.update(f"{self._now_s} {channel} ".encode() + message)
 
-    async def hesitate(self) -> None:
+    @property
+    def delays(self) -> Random | None:
+        """The generator that chooses the delays of calls while actions overlap."""
+        return self._delays
+
+    @delays.setter
+    def delays(self, rng: Random | None) -> None:
+        self._delays, self._slow_pause = rng, rng.choice(SLOW_PAUSES) if rng else None
+
+    def _delay_s(self, pause: Pause) -> float:
+        if self._delays is None or is_killed():
+            return 0.0
+        if pause == self._slow_pause and (process := current_process.get()) and "gateway" in process.name:
+            return self._delays.choice(SLOW_DELAYS_S[pause])
+        is_remote = pause in ("request", "response")
+        return self._delays.choice(DELAYS_S if is_remote and not self._slow_pause else RARE_DELAYS_S)
+
+    async def hesitate(self, pause: Pause) -> None:
         """Wait for a time that the seed chooses, if actions overlap."""
-        if self.delays and (delay_s := self.delays.choice(DELAYS_S)):
+        if delay_s := self._delay_s(pause):
             await asyncio.sleep(delay_s)
 
     def wall_s(self) -> float:

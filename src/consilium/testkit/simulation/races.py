@@ -1,27 +1,41 @@
-"""Choose the actions that overlap another one, and aim most of them at the same patient."""
+"""Choose the actions that overlap another one, and aim most of them at the same patient.
+
+For example, Ada revokes her consent for South. North first records a diagnosis that South can read only under that
+consent. A doctor at South then reads the chart during the revocation, and again afterwards to reveal a stale cache.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
 import msgspec
 
 from consilium.testkit.simulation.actions import blocks, charts, consents, erasures, merges, operations
-from consilium.testkit.simulation.declarations import Action, Skip
+from consilium.testkit.simulation.actions.people import chart_readers, clinicians
+from consilium.testkit.simulation.declarations import Action, Skip, pick
+from consilium.testkit.simulation.markers import new_marker
+from consilium.testkit.simulation.model import GENERAL
 from consilium.testkit.simulation.world import World
 
 RIVAL_COUNTS: Final = (0, 1, 2, 3, 3, 4, 4)
 AIMED_SHARE: Final = 0.6
+PLANNED_SHARE: Final = 0.8
+"""How often an action that has a planned race gets it, instead of random rivals."""
+REVOKED_SHARE: Final = 0.3
+"""How often a consent that begins a round is revoked in a race right afterwards."""
 CHOICES_MAX: Final = 40
 SPANS_MS: Final = (5, 60, 60, 200)
 """The periods within which overlapping actions begin. A transaction takes about 30 ms."""
+PLANNED_SPANS_MS: Final = (60, 300, 900)
 RESTORE_SPAN_MS: Final = 2_500
 
 _READS: Final = (charts.ReadAtGateway, charts.ReadWithKey)
 TARGETS: Final[dict[type[Action], tuple[type[Action], ...]]] = {
+    consents.Grant: _READS,
     consents.Revoke: _READS,
     blocks.Block: _READS,
     erasures.EraseRecord: _READS,
@@ -32,11 +46,117 @@ TARGETS: Final[dict[type[Action], tuple[type[Action], ...]]] = {
 }
 """The first rival of each action. The first rival of any other concurrent action is another one of its own type."""
 
+TimedActions = list[tuple[int, Action]]
+"""The actions of one round, each with the millisecond at which it begins."""
+
+
+@dataclass
+class _Plan:
+    """The remaining rounds of the current race. Each one is chosen after the previous one has run."""
+
+    rounds: Iterator[TimedActions] = field(default_factory=lambda: iter(()))
+
 
 def with_rivals(
     action: Action, action_types: Sequence[type[Action]], world: World, rng: Random
-) -> list[tuple[int, Action]]:
-    """Return an action and those that overlap it, each with the millisecond at which it begins."""
+) -> TimedActions:
+    """Return the next round of an unfinished race, or else the first round of this action's race."""
+    plan = world.state(_Plan)
+    if not (actions := next(plan.rounds, None)):
+        plan.rounds = _rounds(action, action_types, world, rng)
+        actions = next(plan.rounds)
+    first_ms = min(start_ms for start_ms, _ in actions)
+    return sorted(
+        ((start_ms - first_ms, member) for start_ms, member in actions),
+        key=lambda timed_action: timed_action[0],
+    )
+
+
+def _rounds(
+    action: Action, action_types: Sequence[type[Action]], world: World, rng: Random
+) -> Iterator[TimedActions]:
+    with suppress(Skip):
+        if rng.random() < PLANNED_SHARE:
+            yield from _planned_rounds(action, world, rng)
+            return
+    actions = _random_overlap(action, action_types, world, rng)
+    # A story has few patients to erase, so an erasure that is drawn for a plain read or write gets its own race.
+    erasure = next((rival for _, rival in actions if isinstance(rival, erasures.ErasePatient)), None)
+    if erasure and isinstance(action, (*_READS, charts.Write)):
+        yield from _rounds(erasure, action_types, world, rng)
+    else:
+        yield actions
+
+
+def _planned_rounds(action: Action, world: World, rng: Random) -> Iterator[TimedActions]:
+    """Yield the rounds of a race whose order matters. Raises Skip, before the first round, if there is none."""
+    match action:
+        case consents.Grant() if rng.random() < REVOKED_SHARE:
+            yield [(0, action)]
+            if action.name in world.state(consents.ConsentIds):
+                yield from _rounds(consents.Revoke(action.patient, action.name), (), world, rng)
+        case consents.Revoke():
+            consent = world.model.consents[action.name]
+            yield from _read_during(action, consent.grantee, min(consent.categories), world, rng)
+        case blocks.Block():
+            category = min(consents.categories_in(action.scope))
+            yield from _read_during(action, action.reader, category, world, rng)
+        case erasures.ErasePatient():
+            writers = clinicians(world)[:2]
+            for writer in writers:  # A login would often delay the write until the erasure has ended.
+                yield [(0, charts.ReadAtGateway(writer, action.patient, "a search for diagnoses"))]
+            yield _writes_during(action, writers, [action.patient], rng)
+        case merges.MergePatients():
+            writers = _clinicians_at(action.hospital, world)
+            yield _writes_during(action, writers, [action.survivor, action.retired], rng)
+        case merges.UndoMerge():
+            yield _writes_during(action, _clinicians_at(action.hospital, world), [action.retired], rng)
+        case operations.Isolate():
+            writer, patient = pick(rng, _clinicians_at(action.member, world)), pick(rng, world.model.patients)
+            yield [(0, action)]
+            yield [(0, charts.Write(writer, patient, GENERAL, new_marker(rng)))]
+        case _:
+            raise Skip
+
+
+def _clinicians_at(hospital: str, world: World) -> list[str]:
+    return [name for name in clinicians(world) if world.person(name).institution == hospital]
+
+
+def _read_during(
+    change: consents.Revoke | blocks.Block, grantee: str, category: str, world: World, rng: Random
+) -> Iterator[TimedActions]:
+    """Let somebody who is losing access read another hospital's new record, during the change and after it."""
+    employers = {name: world.person(name).institution for name in chart_readers(world)}
+    reader = pick(rng, [name for name, employer in employers.items() if grantee in (name, employer)])
+    writer = pick(rng, [name for name in clinicians(world) if employers[name] != employers[reader]])
+    yield [(0, charts.Write(writer, change.patient, category, new_marker(rng)))]
+    reads: list[Action] = [
+        charts.ReadWithKey(reader, change.patient),
+        *(
+            charts.ReadAtGateway(reader, change.patient, route)
+            for route in ("$everything", "$everything", "a search for diagnoses")
+        ),
+    ]
+    # A read takes longer than a change, so it usually begins first.
+    read, span_ms = rng.choice(reads), rng.choice(PLANNED_SPANS_MS)
+    yield [(rng.randrange(span_ms // 4), read), (rng.randrange(span_ms), change)]
+    yield [(0, read)]
+
+
+def _writes_during(action: Action, writers: list[str], patients: list[str], rng: Random) -> TimedActions:
+    span_ms = rng.choice(SPANS_MS)
+    writes = [
+        charts.Write(name, rng.choice(patients), GENERAL, new_marker(rng))
+        for name in writers[: max(RIVAL_COUNTS)]
+    ]
+    return [(rng.randrange(span_ms), member) for member in (action, *writes)]
+
+
+def _random_overlap(
+    action: Action, action_types: Sequence[type[Action]], world: World, rng: Random
+) -> TimedActions:
+    """Return an action and those that overlap it."""
     targets = next((types for leader, types in TARGETS.items() if isinstance(action, leader)), ())
     if not action.is_interruptible:
         action_types = targets
@@ -48,16 +168,24 @@ def with_rivals(
         for rival_type in rng.choices(types, [choice.weight for choice in types], k=CHOICES_MAX):
             with suppress(Skip):
                 rival = rival_type.choose(world, rng)
+                if isinstance(rival, consents.Grant | blocks.Block):  # Otherwise, two new ones have one name.
+                    rival = msgspec.structs.replace(rival, name=f"{rival.name}.{index + 1}")
                 is_off_target = is_aimed and patients and not patients & _patients_of(rival, world)
+                if index == 0 and rival_type is type(action):  # Two dispenses must use one prescription.
+                    is_off_target = is_off_target or _items_of(rival, world) != _items_of(action, world)
                 if not is_off_target and all(_can_join(rival, other, world) for other in actions):
                     actions.append(rival)
                     break
     span_ms = RESTORE_SPAN_MS if isinstance(action, operations.Restore) else rng.choice(SPANS_MS)
-    starts_ms = [rng.randrange(span_ms) if member.is_interruptible else 0 for member in actions]
-    timed_actions = [
-        (start_ms - min(starts_ms), member) for start_ms, member in zip(starts_ms, actions, strict=True)
-    ]
-    return sorted(timed_actions, key=lambda timed_action: timed_action[0])
+    return [(rng.randrange(span_ms) if member.is_interruptible else 0, member) for member in actions]
+
+
+def _items_of(action: Action, world: World) -> set[str]:
+    return {
+        value
+        for value in msgspec.structs.astuple(action)
+        if isinstance(value, str) and value in world.model.items
+    }
 
 
 def _patients_of(action: Action, world: World) -> set[str]:

@@ -1,9 +1,12 @@
-"""Pass JSON-RPC calls straight to a node's dispatcher, because HTTP costs more than most calls do."""
+"""Delay the calls to nodes, databases and threads.
+
+JSON-RPC calls go straight to a node's dispatcher, because HTTP costs more than most calls do.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
 from http import HTTPStatus
 from itertools import count
@@ -11,9 +14,11 @@ from typing import Any, Final
 
 from consilium.client.rpc import transport
 from consilium.client.rpc.loopback import Response
+from consilium.database import Database
 from consilium.node.rpc.dispatch import Caller
 from consilium.node.rpc.server import RpcServer
-from consilium.testkit.simulation.loop import SimulatedLoop, is_killed
+from consilium.runtime.threads import Bulkhead
+from consilium.testkit.simulation.loop import Pause, SimulatedLoop, is_killed
 from consilium.testkit.simulation.randomness import Replacement
 from consilium.testkit.simulation.transport import HOST
 
@@ -38,21 +43,38 @@ def rpc_calls(loop: SimulatedLoop, *, uses_http: bool) -> list[Replacement]:
     async def post(
         session: Any, url: str, body: bytes, headers: dict[str, str], on_data: Callable[[], None]
     ) -> Response:
-        await loop.hesitate()
+        await loop.hesitate("request")
         loop.trace(url, body)
         if url in servers and is_ordinary(body, *servers[url]):
             response = await _dispatch(url, body, headers, *servers[url])
             on_data()
         else:
             response = await _post_over_http(session, url, body, headers, on_data)
-        await loop.hesitate()
+        await loop.hesitate("response")
         return response
 
     return [
         (RpcServer, "start", start),
         (transport, "_post_with_aiohttp", post),
         (transport, "_request_ids", count(1)),
+        (Database, "run", _delayed(loop, Database.run, "database write")),
+        (Bulkhead, "run", _delayed(loop, Bulkhead.run, "thread")),
+        (asyncio, "to_thread", _delayed(loop, asyncio.to_thread, "thread")),
     ]
+
+
+def _delayed(
+    loop: SimulatedLoop, function: Callable[..., Awaitable[Any]], pause: Pause
+) -> Callable[..., Awaitable[Any]]:
+    """Let other tasks run before a thread begins its work, and before the caller gets the result."""
+
+    async def call(*args: Any, **kwargs: Any) -> Any:
+        await loop.hesitate(pause)
+        result = await function(*args, **kwargs)
+        await loop.hesitate("thread")
+        return result
+
+    return call
 
 
 async def _dispatch(

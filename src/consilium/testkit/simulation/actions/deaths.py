@@ -20,6 +20,11 @@ FREQUENCY: Final = 0.35
 VETO_MS: Final = 14 * DAY_MS
 EXECUTOR_DAYS: Final = 3_660
 """The longest period, which no story outlasts."""
+CHECK_CHANCE: Final = 0.7
+
+
+class _CheckedDeaths(set[str]):
+    """The dead patients whose keys have been tried."""
 
 
 def _reported_dead(world: World) -> list[str]:
@@ -58,7 +63,7 @@ class NameExecutor(Action, frozen=True):
 class Die(Action, frozen=True):
     """Two members attest that {patient} has died."""
 
-    weight = 0.7
+    weight = 1.5
     is_interruptible = False
     patient: str
 
@@ -102,6 +107,16 @@ class ActAfterDeath(Action, frozen=True):
     reader: str
 
     @classmethod
+    def is_due(cls, world: World, rng: Random) -> bool:
+        return (
+            any(
+                world.model.is_dead(name) and name not in world.state(_CheckedDeaths)
+                for name in _reported_dead(world)
+            )
+            and rng.random() < CHECK_CHANCE
+        )
+
+    @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         patient = pick(rng, [name for name in _reported_dead(world) if world.model.is_dead(name)])
         return cls(patient, pick(rng, chart_readers(world)))
@@ -109,6 +124,7 @@ class ActAfterDeath(Action, frozen=True):
     async def run(self, world: World) -> None:
         session = world.session(self.patient)
         require(world.model.is_dead(self.patient))
+        world.state(_CheckedDeaths).add(self.patient)
         await read_at_gateway(world, self.reader, self.patient, "$everything")
         for entry in world.model.executors:
             if entry.patient == self.patient:
