@@ -175,6 +175,8 @@ async def _approve(node: _Node, excluded_nodes: Sequence[str], from_image: bool)
         if recovery["latest"] is None or lacks_quorum(recovery):
             raise Refused("recovery.not_needed", str(status["reason"]) or "the chain is running")
         return status
+    if not excluded_nodes:  # An excluded node's wrong clock must not prevent the recovery.
+        _require_plausible_clock(status)
     return await node.request(
         "approve",
         status,
@@ -184,6 +186,18 @@ async def _approve(node: _Node, excluded_nodes: Sequence[str], from_image: bool)
         ),
         from_image,
     )
+
+
+def _require_plausible_clock(status: Status) -> None:
+    """Refuse to approve with a fast clock that no quorum corrects.
+
+    The approval would carry a generation that no peer follows, and the node could not vote until that time had come.
+    """
+    from consilium.node.recovery.coordinator import AHEAD_S_MAX
+
+    clock = status.get("clock") or {}
+    if not clock.get("quorum") and clock.get("ahead_ms", 0) > AHEAD_S_MAX * 1_000:
+        raise Refused("recovery.refused", f"{clock['note']}: correct the wrong clock, and run this again")
 
 
 async def _confirm(node: _Node) -> Status:

@@ -9,7 +9,7 @@ from consilium.testkit.simulation.network import Institution, Network
 
 
 async def commit_transaction(member: Institution) -> None:
-    """Commit a transaction that concerns nobody in the model."""
+    """Commit a transaction that concerns no person in the model."""
     await records.enrol(member.session, "practitioner", Wallet.create("bystander", "practitioner"))
 
 

@@ -70,7 +70,7 @@ def _members_with_safes(world: World) -> list[Institution]:
 
 
 def oldest_key_age_ms(world: World) -> int | None:
-    """Return the age of the members' oldest online keys, or None if nobody has any."""
+    """Return the age of the members' oldest online keys, or None if no member has any."""
     safes, now_ms = world.state(Safes), world.model.now_ms()
     return max(
         (now_ms - safes[member.name].renewed_ms for member in _members_with_safes(world)), default=None

@@ -24,7 +24,7 @@ JOINING_CHANCE: Final = 0.08
 
 
 async def _admit(world: World) -> Path:
-    """Create the newcomer's folder, and let the members admit the institution. Return the folder."""
+    """Create the new member's folder, and let the members admit the institution. Return the folder."""
     network, port = world.network, FIRST_PORT + 2 * len(NAMES)
     folder, application = network.folder / "newcomer", str(network.folder / "newcomer.application")
     addresses = ("--address", f"{HOST}:{port}", "--listen", f"{HOST}:{port}", "--rpc", f"{HOST}:{port + 1}")
@@ -59,7 +59,7 @@ class Join(Procedure, frozen=True):
         await expect_one_chain(network)
         if len((await newcomer.rpc.status())["validators"]) != len(network.members):
             raise Violation(DRAINED, f"{NEWCOMER} did not become a validator")
-        # Without one founder, the network can commit a block only if the newcomer votes.
+        # Without one founder, the network can commit a block only if the new member votes.
         await require(network.members[-2].node).stop()
         with network.expecting_progress():
             await commit_transaction(newcomer)
@@ -68,7 +68,7 @@ class Join(Procedure, frozen=True):
 
 
 def _lacks(world: World, names: list[str]) -> bool:
-    """Return whether the newcomer has joined, and none of these people belongs to it."""
+    """Return whether the new member has joined, and none of these people belongs to it."""
     return NEWCOMER in world.members and all(world.person(name).institution != NEWCOMER for name in names)
 
 

@@ -9,6 +9,7 @@ from typing import Final, Self
 
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.actions import faults
+from consilium.testkit.simulation.actions.skewed_clocks import SKEWED
 from consilium.testkit.simulation.approvals import operators_of
 from consilium.testkit.simulation.backups import back_up, finish_repair, renew_backups, replace_machines
 from consilium.testkit.simulation.chains import block_hash, commit_transaction, expect_one_chain
@@ -21,10 +22,13 @@ from consilium.testkit.simulation.declarations import (
     Violation,
     require,
 )
+from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.network import HEALTH_POLL, Institution
 from consilium.testkit.simulation.world import REFUSALS, World
 
 FREQUENCY: Final = 0.15
+CLOCK_COMPARISON_S: Final = 5
+"""The time in which a node without a quorum compares its clock with those of its peers."""
 COMMIT_WAIT_S: Final = 1
 """A network with a quorum commits several blocks in this time."""
 
@@ -48,6 +52,22 @@ async def _recover_everywhere(world: World, *options: str) -> None:
             await _sign_as_first_operator([*command, *operators[0].wallet_options])
             command += operators[1].wallet_options
         await run_command(command)
+
+
+async def _approve_recovery(world: World) -> None:
+    """Let all operators approve. If a command tells them to correct a wrong clock, they do so and start again."""
+    clock_errors_s = simulated_loop().clock_errors_s
+    if clock_errors_s:
+        await asyncio.sleep(CLOCK_COMPARISON_S)
+    try:
+        await _recover_everywhere(world)
+    except Refused as refusal:
+        if not clock_errors_s or "correct the wrong clock" not in refusal.detail:
+            raise
+        clock_errors_s.clear()
+        world.network.events.discard(SKEWED)
+        await asyncio.sleep(2 * CLOCK_COMPARISON_S)
+        await _recover_everywhere(world)
 
 
 async def _sign_as_first_operator(command: list[str]) -> None:
@@ -127,7 +147,7 @@ class Recover(_Loss, frozen=True):
         with network.expecting_progress():
             await asyncio.gather(*(member.start_node() for member in lost_members))
             await _expect_halt(survivor, lost_members)
-            await _recover_everywhere(world)
+            await _approve_recovery(world)
             await _recover_everywhere(world, "--confirm")
         await network.heal()
 
