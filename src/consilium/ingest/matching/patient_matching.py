@@ -135,6 +135,8 @@ class PatientMatcher:
         self._main_keys_by_key: dict[PatientKey, dict[PatientKey, None]] = {}
         """Maps each patient key (a hashed record number) to the primary keys of the patients who have it."""
         self._matches_by_file: dict[bytes, MatchedPatient] = {}
+        self._unregistered_account = b""
+        """The specified account, if the journal did not know it when this run began."""
 
     @property
     def has_specified_account(self) -> bool:
@@ -149,10 +151,15 @@ class PatientMatcher:
                 `database.*` or `wallet.*`.
         """
         match = self._matches_by_file.get(file.sha256)
-        if match is None:
-            match = self._match(file)
+        if match is None or self._is_overtaken(match):
+            match = self._matches_by_file[file.sha256] = self._match(file)
             self.adopt(file, match)
         return match
+
+    def _is_overtaken(self, match: MatchedPatient) -> bool:
+        """Return whether another process has registered the account since, so that the file needs a new check."""
+        account = self._unregistered_account
+        return bool(account) and self._journal.person(account) not in (None, match.patient.person)
 
     def adopt(self, file: Document, owner: MatchedPatient) -> None:
         """Remember which patient a file belongs to, unless the file is already matched.
@@ -166,20 +173,19 @@ class PatientMatcher:
 
     def record_account(self, file: Document, identity: bytes) -> None:
         """Durably record the file's patient under their account, once that exists."""
-        owner = self.owner(file)
-        self._store(file, owner, identity)
-        self._remember(file, owner, identity)
+        self._remember(file, self._store(file, identity), identity)
 
     async def record_account_grouped(self, file: Document, identity: bytes) -> None:
         """Run `record_account` for a file that has been matched, in a commit that concurrent imports share."""
-        owner = self._matches_by_file[file.sha256]
-        await self._journal.database.write_grouped(self._store, file, owner, identity)
+        owner = await self._journal.database.write_grouped(self._store, file, identity)
         self._remember(file, owner, identity)
 
-    def _store(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
+    def _store(self, file: Document, identity: bytes) -> MatchedPatient:
+        owner = self.owner(file)
         # Details from later files of the run are stored when those files are imported.
         patient = owner.patient._replace(identity=identity)
         self._journal.note_known(patient, owner.confirmation, file.bundle.patient.raw)
+        return owner
 
     def _remember(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
         patient = owner.patient._replace(identity=identity)
@@ -220,6 +226,7 @@ class PatientMatcher:
             # The queue may accept a registration during this import, which must not write older demographics back.
             patient = patient._replace(traits=None)
         if patient is None:
+            self._unregistered_account = identity
             key = self._choose_key(incoming, is_number_taken=bool(other_accounts))
             patient = KnownPerson(identity, key, (), read_traits({}, secrets.token_bytes(SALT_BYTES)))
         if self._wallet_account(patient.person) != identity:

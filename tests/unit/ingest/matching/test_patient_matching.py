@@ -6,6 +6,7 @@ import hashlib
 import json
 import sqlite3
 import tempfile
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -427,3 +428,15 @@ def test_each_person_keeps_their_own_account_for_any_order_and_identifiers(
                 assert owners.setdefault(identity, who) == who
                 if has_number:
                     assert numbered.setdefault(who, identity) == identity
+
+
+@pytest.mark.parametrize("first_person", [ADA, BOB], ids=["the same person", "another person"])
+def test_a_file_is_checked_again_if_another_process_registers_its_account_first(tmp_path, first_person):
+    account, journal = b"a" * 16, journal_at(tmp_path / "intake.sqlite")
+    wallets, file = SimpleNamespace(find_account=lambda key: account), chart(ADA, number("A-1"))
+    slow, fast = (PatientMatcher(wallets, journal, (), OperatorChoice(account)) for _ in range(2))
+    slow.owner(file)
+    fast.record_account(chart(first_person), account)
+    with nullcontext() if first_person is ADA else pytest.raises(Refused, match=r"bundle\.another_patient"):
+        slow.record_account(file, account)
+    assert len(journal.find_person(account).numbers) == (first_person is ADA)
