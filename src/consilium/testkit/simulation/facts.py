@@ -6,7 +6,7 @@ so both orders are correct. If the revocation had ended before the read began, t
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -25,7 +25,7 @@ class Participant:
     Attributes:
         unfinished: The overlap's participants that have not ended, including this one.
         rival_changes: What the others have changed while this action ran, or were changing when it began.
-        is_disturbed: Whether it runs beside an operator's procedure or a jump of the clocks, which count as faults.
+        is_disturbed: Whether it runs beside a restore or a jump of the clocks, which count as faults.
     """
 
     unfinished: list[Participant]
@@ -80,6 +80,14 @@ def is_contended() -> bool:
     """Return whether another action has changed something from which the running action predicted its result."""
     participant = _participant.get()
     return is_disturbed() or bool(participant and participant.reads & participant.rival_changes)
+
+
+def watch_prediction() -> Callable[[], bool]:
+    """Return a test of whether a rival has since changed a fact that the running action has seen as certain."""
+    if (participant := _participant.get()) is None:
+        return bool
+    certain_reads = participant.reads - participant.rival_changes
+    return lambda: not certain_reads.isdisjoint(participant.rival_changes)
 
 
 async def wait_for_rivals() -> None:

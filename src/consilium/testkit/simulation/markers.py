@@ -11,7 +11,7 @@ from typing import Final
 
 _LETTERS: Final = "bcdfghjklmnpqrstvwxz"
 """A marker has no vowels, so no classifier finds a medical term in it."""
-_MARKER: Final = re.compile(rb"zq[%b]{8}qz" % _LETTERS.encode(), re.IGNORECASE)
+_MARKER: Final = re.compile(rb"zq[%b]{8}qz" % _LETTERS.encode())
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_-]{16,}")
 _HEXADECIMAL: Final = re.compile(rb"7a71(?:[67][0-9a-f]){8}717a")
 
@@ -28,4 +28,4 @@ def markers_in(value: object) -> set[str]:
     for encoded in _BASE64.findall(content):
         with suppress(binascii.Error):
             decoded_parts.append(base64.urlsafe_b64decode(encoded + b"=="))
-    return {match.decode().lower() for match in _MARKER.findall(b" ".join([content, *decoded_parts]))}
+    return {match.decode() for match in _MARKER.findall(b" ".join([content, *decoded_parts]).lower())}

@@ -17,6 +17,7 @@ from consilium.database import Database, catalog, open_database
 from consilium.database.keys import PATIENT_KEYS, key_id_of
 from consilium.database.layout import DATA_FILE
 from consilium.database.schema import PATIENT
+from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, KeyRows
 from consilium.node.backup.keys import load_recovery_key
@@ -48,7 +49,7 @@ def in_stores(institution: Institution) -> Iterator[tuple[str, bytes]]:
         for path in _files(institution.folder):
             if path.name == DATA_FILE:
                 for table, rows in _tables(path):
-                    yield f"{institution.name}'s table {table}", b"\n".join(_expand(rows, database))
+                    yield f"{institution.name}'s table {table}", b"\n".join(_expand(rows, database, set()))
             # Closing any descriptor of an SQLite file would release this process's locks on it.
             elif ".sqlite" not in path.name and not LOADED_FOLDERS & set(path.parts):
                 yield f"{institution.name}'s file {path.name}", path.read_bytes()
@@ -77,12 +78,13 @@ def in_backups(institution: Institution, recovery_key: Path) -> Iterator[tuple[s
             rows = repository.unseal(repository.read(name, KeyPart).sealed, KeyRows)
             if any(database.keys.by_id(row["id"]) is None for row in rows.get(PATIENT_KEYS.name, ())):
                 raise Violation(ERASED, f"{institution.name}'s backup {name} has a destroyed key")
+        seen_values: set[bytes] = set()
         for path in _files(target):
             name = path.relative_to(target).as_posix()
             value = repository.read(name, msgspec.Raw)
             yield (
                 f"{institution.name}'s backup {name}",
-                b"\n".join(_expand(bytes(value), database, keys.decrypt)),
+                b"\n".join(_expand(bytes(value), database, seen_values, keys.decrypt)),
             )
 
 
@@ -96,8 +98,10 @@ def _tables(path: Path) -> Iterator[tuple[str, list[Any]]]:
             yield name, connection.execute(f'SELECT * FROM "{name}"').fetchall()
 
 
-def _expand(value: object, database: Database, *decoders: Callable[[bytes], object]) -> Iterator[bytes]:
-    """Yield the bytes in a value, and everything that can be decoded, decompressed or decrypted from them."""
+def _expand(
+    value: object, database: Database, seen_values: set[bytes], *decoders: Callable[[bytes], object]
+) -> Iterator[bytes]:
+    """Yield the new bytes in a value, and everything that can be decoded, decompressed or decrypted from them."""
 
     def decrypt(ciphertext: bytes) -> bytes | None:
         key = database.keys.by_id(key_id_of(ciphertext))
@@ -110,11 +114,13 @@ def _expand(value: object, database: Database, *decoders: Callable[[bytes], obje
         value = list(value.items())
     if isinstance(value, list | tuple):
         for element in value:
-            yield from _expand(element, database, *decoders)
+            yield from _expand(element, database, seen_values, *decoders)
     elif isinstance(value, str):
         yield value.encode()
-    elif isinstance(value, bytes):
+    elif isinstance(value, bytes) and value not in seen_values:
+        seen_values.add(value)
         yield value
-        for decode in (*PLAIN_DECODERS, decrypt, *decoders):
+        for decode in (*PLAIN_DECODERS, decrypt, *decoders) if len(value) > DIGEST_BYTES else ():
             with suppress(ValueError, TypeError, zlib.error, Refused):
-                yield from _expand(decode(value), database, *decoders)
+                unused_decoders = () if decode in decoders else decoders  # A backup seals its content once.
+                yield from _expand(decode(value), database, seen_values, *unused_decoders)

@@ -20,6 +20,7 @@ from typing import Final
 import aiohttp
 
 from consilium.runtime.clock import stopwatch_s
+from consilium.testkit.simulation.actions.operations import Restore
 from consilium.testkit.simulation.callers import WithheldReply
 from consilium.testkit.simulation.declarations import (
     DRAINED,
@@ -180,6 +181,7 @@ class _Run:
         """Run a round's actions, each from its own moment on, and wait for their effects."""
         outcome, loop, actions = self.outcome, simulated_loop(), played_round.actions
         is_interruptible, is_overlap = all(action.is_interruptible for _, action in actions), len(actions) > 1
+        has_restore = any(isinstance(action, Restore) for _, action in actions)
         participants: list[Participant] = []
         periods: list[tuple[str, float, float]] = []
 
@@ -188,7 +190,7 @@ class _Run:
             timing = {"overlap": played_round.number, "begins_ms": begins_ms} if is_overlap else {}
             outcome.steps.append({**step, **timing})
             line = self._tell(f"[at {begins_ms} ms] " * is_overlap + action.sentence())
-            participant = Participant(participants, action.is_interruptible and not is_interruptible)
+            participant = Participant(participants, action.is_interruptible and has_restore)
             participants.append(participant)
             await asyncio.sleep(begins_ms / 1_000)
             began_s = loop.time()
@@ -232,7 +234,9 @@ class _Run:
                 raise
             return " The gateway withholds the result."
         except REFUSALS as refusal:
-            if not action.is_interruptible or not (faults or world.network.faults or is_contended()):
+            has_fault = faults or world.network.faults or is_disturbed()
+            has_lost_race = is_contended() and not isinstance(refusal, TimeoutError | aiohttp.ClientError)
+            if not action.is_interruptible or not (has_fault or has_lost_race):
                 raise
             self.outcome.refusals += 1
             self.logs.lines.append(f"the client: {type(refusal).__name__}: {refusal}")

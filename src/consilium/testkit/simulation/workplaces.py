@@ -12,7 +12,7 @@ from typing import ClassVar, Final, Self
 from consilium.testkit.simulation.actions.blocks import Block
 from consilium.testkit.simulation.actions.consents import ALL
 from consilium.testkit.simulation.actions.people import DAY_MS, hire
-from consilium.testkit.simulation.callers import Reply
+from consilium.testkit.simulation.callers import HttpRefusal, Reply
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
     USED_ONCE,
@@ -21,10 +21,10 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
-from consilium.testkit.simulation.facts import is_contended, note_read
+from consilium.testkit.simulation.facts import note_read, watch_prediction
 from consilium.testkit.simulation.model import Answer, Fact, Item, Person, all_of, any_of, negate
 from consilium.testkit.simulation.network import NAMES
-from consilium.testkit.simulation.world import REFUSALS, World
+from consilium.testkit.simulation.world import REFUSALS, World, supplied_markers
 
 PERMIT_MS: Final = 5 * 365 * DAY_MS
 """The period of an accreditation or a permit, which outlasts a story."""
@@ -166,11 +166,11 @@ async def read_items(world: World, reader: str, path: str, items: Iterable[Item]
 @contextmanager
 def supplied_by_caller(world: World, items: Collection[Item]) -> Iterator[None]:
     """Do not check these items in responses, because the request itself has them, as a presented card does."""
-    removed_items = {item.marker: world.model.items.pop(item.marker) for item in items}
+    token = supplied_markers.set(supplied_markers.get() | {item.marker for item in items})
     try:
         yield
     finally:
-        world.model.items.update(removed_items)
+        supplied_markers.reset(token)
 
 
 @contextmanager
@@ -180,15 +180,18 @@ def attempt_use(use: Fact, is_allowed: Answer, description: str) -> Iterator[Non
     An acknowledged use is certain at once, because not even a node that lags behind may accept a second one. An
     expected refusal ends the block without an error.
     """
+    is_outdated, was_used = watch_prediction(), use.holds
     if is_allowed is not False:
         use.holds = use.holds or None
     try:
         yield
-    except REFUSALS:
+    except REFUSALS as refusal:
+        if isinstance(refusal, HttpRefusal) and refusal.reply.status == HTTPStatus.CONFLICT:
+            use.holds = was_used
         if is_allowed:
             raise
     else:
-        if is_allowed is False and not is_contended():
+        if is_allowed is False and not is_outdated():
             raise Violation(USED_ONCE, f"the product accepted {description}")
         use.holds = True
 

@@ -6,6 +6,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
+from contextvars import ContextVar
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 import aiohttp
@@ -19,7 +20,7 @@ from consilium.runtime.retry import Retry
 from consilium.testkit.simulation.backlog import Backlogs
 from consilium.testkit.simulation.callers import Caller, HttpRefusal
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Violation, require
-from consilium.testkit.simulation.facts import is_contended, is_disturbed
+from consilium.testkit.simulation.facts import is_disturbed, watch_prediction
 from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Disclosure, Fact, Item, Model, Person
 from consilium.testkit.simulation.network import Institution, Network
@@ -27,6 +28,9 @@ from consilium.testkit.simulation.network import Institution, Network
 REFUSALS: Final = (Refused, HttpRefusal, aiohttp.ClientError, ConnectionError, TimeoutError)
 """The errors that a client may get while a fault is in effect."""
 DRAIN_POLL: Final = Retry(first_s=0.02, max_s=0.5, within_s=120.0)
+
+supplied_markers: ContextVar[frozenset[str]] = ContextVar("supplied markers", default=frozenset())
+"""The markers that the running request itself contains."""
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -144,7 +148,9 @@ class World:
     def receive(self, name: str, content: object, route: str) -> set[str]:
         """Check every marker in what a person has received against the model, and return the markers."""
         items = [
-            self.model.items[marker] for marker in sorted(markers_in(content)) if marker in self.model.items
+            self.model.items[marker]
+            for marker in sorted(markers_in(content) - supplied_markers.get())
+            if marker in self.model.items
         ]
         for item in items:
             if all(self.model.allows(name, copy) is False for copy in (item, item.source or item)):
@@ -196,13 +202,14 @@ class World:
 
         An expected refusal ends the block without an error.
         """
+        is_outdated = watch_prediction()
         try:
             yield
         except REFUSALS:
             if is_allowed:
                 raise
         else:
-            if is_allowed is False and not is_contended():
+            if is_allowed is False and not is_outdated():
                 raise Violation(ONLY_ALLOWED, f"the product accepted {description}")
 
     async def settle(self) -> None:

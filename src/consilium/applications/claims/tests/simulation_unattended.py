@@ -8,6 +8,7 @@ from consilium.applications.claims.tests import x12_messages
 from consilium.applications.claims.tests.simulation import APP, RETENTION_MS, wait_for_keys
 from consilium.client import new_id
 from consilium.testkit.simulation.actions.people import ISSUER
+from consilium.testkit.simulation.backups import renew_backups
 from consilium.testkit.simulation.declarations import (
     DRAINED,
     USED_ONCE,
@@ -67,6 +68,7 @@ class Open(SetUp, frozen=True):
         (await world.http(REVIEWER).post(f"{APP}/plans", PLAN)).accepted()
         with (world.institution(PAYER).folder / "applications.toml").open("a") as settings_file:
             settings_file.write(SETTINGS)
+        await renew_backups(world, [world.institution(PAYER)])
 
 
 class Bill(Action, frozen=True):

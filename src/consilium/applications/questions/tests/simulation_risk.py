@@ -7,6 +7,7 @@ from math import exp
 from consilium.applications.questions.tests import risk_fixtures
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.testkit.simulation.actions.people import clinicians
+from consilium.testkit.simulation.backups import renew_backups
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
     ONLY_ALLOWED,
@@ -42,6 +43,7 @@ class Adopt(SetUp, frozen=True):
         digest = (await other_site.command("questions", "publish-model", fit_id.hex(), *options))["model"]
         with (world.institution(HOSPITAL).config().folder / SETTINGS_FILE).open("a") as settings:
             settings.write(f'\n[questions]\nrisk_models = ["{digest}"]\n')
+        await renew_backups(world, [world.institution(HOSPITAL)])
 
 
 class Weigh(Action, frozen=True):

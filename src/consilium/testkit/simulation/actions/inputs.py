@@ -144,7 +144,7 @@ def _result_message(world: World, item: Item, *, has_wrong_person: bool = False)
 
 
 async def _import_file(world: World, institution: Institution, patient: str, content: bytes) -> None:
-    path = world.network.folder / "export.json"
+    path = world.network.folder / f"export-{_identifier(content.decode())}.json"
     path.write_bytes(content)
     await institution.command("records", "import", str(path), "--patient", world.identity(patient).hex())
 
