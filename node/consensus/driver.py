@@ -248,7 +248,7 @@ class Driver:
                 case Decide():
                     decision = effect
                 case CatchUp(height, source_peer):
-                    self._synchroniser.hint(source_peer, height)
+                    self._synchroniser.hint(source_peer, height, is_guess=True)
                 case SendDecided(peer, height):
                     self._lagging_peers.reply(peer, height)
                 case Report(fault):

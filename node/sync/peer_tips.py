@@ -32,6 +32,8 @@ class PeerTip:
     """The event loop time before which the peer is not asked."""
     turn: int = 0
     """The number of the last request sent to the peer."""
+    stated_tip: int = 0
+    """The highest tip that the peer itself has stated. `tip` also includes this node's guesses."""
 
 
 class PeerTips:
@@ -52,7 +54,7 @@ class PeerTips:
         self._requests = 0
         self.peers: dict[bytes, PeerTip] = {}
 
-    def record_claim(self, peer: bytes, height: int) -> None:
+    def record_claim(self, peer: bytes, height: int, *, is_guess: bool = False) -> None:
         """Record a peer's claimed height. A lower claim than before is ignored."""
         peer_tip = self.peers.get(peer)
         if peer_tip is None:
@@ -60,6 +62,8 @@ class PeerTips:
                 return
             peer_tip = self.peers[peer] = PeerTip()
         peer_tip.tip = max(height, peer_tip.tip)
+        if not is_guess:
+            peer_tip.stated_tip = max(height, peer_tip.stated_tip)
 
     def _evict_disconnected(self) -> bool:
         """Evict one disconnected peer, and return whether there was one."""

@@ -112,9 +112,9 @@ class Synchroniser:
         self._pruned: tuple[int, float] | None = None
         """The height that a peer reported as pruned, and when. It is cleared on progress."""
 
-    def hint(self, peer: bytes, height: int) -> None:
-        """Record a peer's unverified claim to have decided `height`."""
-        self._peer_tips.record_claim(peer, height)
+    def hint(self, peer: bytes, height: int, *, is_guess: bool = False) -> None:
+        """Record a peer's unverified claim to have decided `height`, or this node's guess that it has."""
+        self._peer_tips.record_claim(peer, height, is_guess=is_guess)
         if height >= self._context().height:
             self._wake.set()
 
@@ -144,9 +144,9 @@ class Synchroniser:
         return self._peer_tips.corroborated
 
     def tip_of(self, peer: bytes) -> int:
-        """Return a peer's claimed height, or 0 if it has made no claim."""
+        """Return a peer's claimed height, or 0 if it has made no claim. This node's guesses do not count."""
         peer_tip = self._peer_tips.peers.get(peer)
-        return 0 if peer_tip is None else peer_tip.tip
+        return 0 if peer_tip is None else min(peer_tip.tip, peer_tip.stated_tip)
 
     @property
     def catching_up(self) -> bool:

@@ -295,7 +295,7 @@ class FakeSynchroniser:
     catching_up: bool = False
     best_known: int = 0
 
-    def hint(self, peer: bytes, height: int) -> None:
+    def hint(self, peer: bytes, height: int, *, is_guess: bool = False) -> None:
         self.hints.append((peer, height))
 
     def tip_of(self, peer: bytes) -> int:
