@@ -174,35 +174,37 @@ class BackupService:
 
     async def ship_journal(self) -> None:
         """Upload the change journal to the backup target for as long as one is configured."""
-        while True:
-            config = self._config
-            if not config.backup.target or self._database is None:
-                await asyncio.to_thread(self._turn_off)
-                await self._reconfigured.wait()
-                self._reconfigured.clear()
-                continue
-            stack = ExitStack()
-            try:
-                shipper = await asyncio.to_thread(self._open_shipper, config, stack)
-                await self._ship_with(config, shipper)
-            finally:
+        stack, head_due_s = ExitStack(), 0.0
+        config: Config | None = None
+        shipper: Shipper | None = None
+
+        async def ship_changes() -> Pause | None:
+            nonlocal config, shipper, head_due_s
+            if shipper is None or config is not self._config:
                 await asyncio.to_thread(stack.close)
-
-    async def _ship_with(self, config: Config, shipper: Shipper) -> None:
-        from consilium.node.backup.workspace import journal_lock
-
-        def ship(*, writes_head: bool) -> None:
-            with journal_lock(config):
-                shipper.ship(always_writes_head=writes_head)
-
-        head_due_s = 0.0
-        while self._config is config:
+                config, head_due_s = self._config, 0.0
+                shipper = await self._open_or_wait(config, stack)
+                return Pause(0)
             began_s = monotonic_s()
-            await asyncio.to_thread(ship, writes_head=began_s >= head_due_s)
+            await asyncio.to_thread(_ship, self._config, shipper, writes_head=began_s >= head_due_s)
             self._shipped_s = began_s
             if began_s >= head_due_s:
                 head_due_s = began_s + HEAD_EVERY_S
-            await asyncio.sleep(SHIP_EVERY_S)
+            return None
+
+        try:
+            await periodically(SHIP_EVERY_S, ship_changes)
+        finally:
+            await asyncio.to_thread(stack.close)
+
+    async def _open_or_wait(self, config: Config, stack: ExitStack) -> Shipper | None:
+        """Open the journal's target. If there is none, wait until the operator sets one, and return None."""
+        if config.backup.target and self._database is not None:
+            return await asyncio.to_thread(self._open_shipper, config, stack)
+        await asyncio.to_thread(self._turn_off)
+        await self._reconfigured.wait()
+        self._reconfigured.clear()
+        return None
 
     def _open_shipper(self, config: Config, stack: ExitStack) -> Shipper:
         from consilium.node.backup.journal import Shipper
@@ -352,6 +354,13 @@ class _ProgressThrottle:
         if self.cancelled.wait(min(used_s, PAUSE_MAX_S)):
             raise Refused("rpc.shutting_down", "the backup was cancelled")
         self._cpu_s = thread_cpu_s()
+
+
+def _ship(config: Config, shipper: Shipper, *, writes_head: bool) -> None:
+    from consilium.node.backup.workspace import journal_lock
+
+    with journal_lock(config):
+        shipper.ship(always_writes_head=writes_head)
 
 
 def _version_of(path: Path) -> int | None:

@@ -42,7 +42,6 @@ EXCEPTIONS = {
     ),
     "The loop is a background task of the node, or it pauses only to limit its load.": (
         "node/app/supervision.py:supervise",
-        "node/backup/service.py:_ship_with",
         "node/consensus/joining.py:run",
         "node/consensus/restart.py:_report_lost_vote_log",
         "node/custody/release_reporter.py:_attest_continuously",
