@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
-from consilium.ingest.matching.deduplication import Deletion
+from consilium.ingest.matching.arrivals import Deletion
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.payloads import Prepared
 from consilium.ingest.revisions import Eraser

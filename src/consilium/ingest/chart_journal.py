@@ -21,8 +21,9 @@ from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
 from consilium.ingest.matching import care_events, recorded_care
+from consilium.ingest.matching.arrivals import Deletion
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.chart_summaries import ChartSummary
-from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal

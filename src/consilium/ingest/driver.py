@@ -22,8 +22,10 @@ from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.table import Table
+from consilium.ingest.matching.arrivals import Deletion
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.corrected_details import report_replaced_corrections
-from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
+from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.reconciliation import read_own_record

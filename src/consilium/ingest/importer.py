@@ -35,7 +35,7 @@ from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
 from consilium.ingest.driver import ImportDriver
-from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines, read_own_record
 from consilium.ingest.matching.registrations import source_of

@@ -44,7 +44,7 @@ from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_import
 from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, send_notice
 from consilium.ingest.managed_accounts import ManagedAccounts
-from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.discarded_records import may_have_lost_blocks
 from consilium.ingest.matching.fingerprints import holds_original, parse
 from consilium.ingest.matching.journal import IntakeJournal

@@ -19,7 +19,7 @@ from consilium.ingest.classification.links import (
 from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
-from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal

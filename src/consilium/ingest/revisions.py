@@ -35,7 +35,7 @@ from consilium.ingest.classification.classifier import classify, is_withheld_by_
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.links import SourcedResource, links_of
 from consilium.ingest.classification.table import Table
-from consilium.ingest.matching.deduplication import DeduplicationResult, RecordCopy, UnresolvedChange
+from consilium.ingest.matching.chart_changes import DeduplicationResult, RecordCopy, UnresolvedChange
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Withdrawal, parse
 from consilium.ingest.matching.order_status import with_status
 from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record

@@ -12,7 +12,7 @@ from consilium.config.layout import node_config
 from consilium.database import open_database
 from consilium.ingest.interrupted_imports import settle_chart
 from consilium.ingest.matching import care_events
-from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import reconcile

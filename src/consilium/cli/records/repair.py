@@ -66,7 +66,7 @@ def repair(
 async def _repair_charts(
     node: Target, patient: bytes | None, *, apply: bool
 ) -> tuple[list[RepairPlan], dict[bytes, Refused]]:
-    from consilium.ingest.matching.deduplication import DeduplicationResult
+    from consilium.ingest.matching.chart_changes import DeduplicationResult
     from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 
     senders = SenderProfiles.of(config_of(node))

@@ -21,7 +21,7 @@ from consilium.formats.fhir.orders import is_referral
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.fhir.values import parts, text
 from consilium.ingest.matching import following_events
-from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage, parse
 from consilium.ingest.validation.periods import interval, moment
 from consilium.ingest.validation.sender_addresses import base_in

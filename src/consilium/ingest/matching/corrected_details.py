@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
-from consilium.ingest.matching.deduplication import DeduplicationResult, UnresolvedChange
+from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
 from consilium.ingest.validation.sender_addresses import base_in, sender_base
 
 CORRECTIONS_BASE: Final = sender_base(hashlib.sha256(b"corrected details").digest()[:16])

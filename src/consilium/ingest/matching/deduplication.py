@@ -4,15 +4,15 @@ An EHR exports the whole chart each time. A record with known content is skipped
 becomes a new version, unless `ordering` finds that it is older or `conflicts` finds that it is a different fact. A
 corrected report or a diagnosis list withdraws the members that it lacks.
 
-A name identifies a record only if it is a sender's key, a URL or an id of at least LASTING_ID_CHARS. Two systems may
-both have an `Observation/7`, so both records are kept and the operator is warned.
+A name identifies a record only if it is a sender's key, a URL or an id of at least `arrivals.LASTING_ID_CHARS`. Two
+systems may both have an `Observation/7`, so both records are kept and the operator is warned.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Any, Final, NamedTuple
+from dataclasses import replace
+from typing import Any, Final
 
 import msgspec
 
@@ -23,7 +23,22 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.us_core.vital_signs import DIASTOLIC, PANEL
 from consilium.ingest.matching import order_status, retimed_corrections
+from consilium.ingest.matching.arrivals import (
+    UNVERSIONED,
+    Arrival,
+    ConversionPair,
+    Deletion,
+    conversion_pairs,
+    fingerprinted,
+    has_identity,
+    names_its_patient,
+    precedes,
+    rewritten,
+    rival_results,
+    with_payload,
+)
 from consilium.ingest.matching.blood_pressures import HALF_RETRACTED, BloodPressures, Match
+from consilium.ingest.matching.chart_changes import DeduplicationResult, RecordCopy, UnresolvedChange
 from consilium.ingest.matching.conflicts import (
     BOTH_STAY,
     COMPARED_MAX,
@@ -31,15 +46,12 @@ from consilium.ingest.matching.conflicts import (
     Conflicts,
     sibling_id,
 )
-from consilium.ingest.matching.conversions import obsolete_conversions, overlap, pair_conversions
+from consilium.ingest.matching.conversions import obsolete_conversions, overlap
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
     Stage,
     Withdrawal,
-    derived_references,
-    is_address,
-    is_replacing_original,
     parse,
 )
 from consilium.ingest.matching.order_numbers import outdated_duplicates
@@ -52,17 +64,12 @@ from consilium.ingest.matching.reused_urns import UrnEntry, new_urns
 from consilium.ingest.matching.series import only_measurement, settled_preliminaries
 from consilium.ingest.validation import partial_updates, statements
 from consilium.ingest.validation.bundle import Entry
-from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.partial_updates import DEATH
 from consilium.ingest.validation.periods import data_period
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, SUPERSEDED, SourceVersion
 from consilium.ledger.errors import Refused
 
-LASTING_ID_CHARS: Final = 20
-
-_UNCONDITIONAL: Final = Condition()
-_UNVERSIONED: Final = SourceVersion()
 _OMITTED_ALLERGY: Final = (
     "The sender's latest allergy list omits this allergy. It stays in the chart. If it no longer applies, ask the "
     "sender to delete it or to mark it as inactive."
@@ -71,173 +78,8 @@ _UNKNOWN_PARENT: Final = (
     "The message replaces a document that the chart does not have from this sender. If the chart has that document "
     "under another number, both are current. Ask the sender to cancel the earlier one."
 )
-
-
-_Pair = tuple[Versions, RecordFingerprint]
 _MessageKey = tuple[bytes, tuple[int, int]]
 """The group and the sender's times, which the results of one report in one message share."""
-
-
-class Deletion(NamedTuple):
-    """The deletion of a resource, which is identified by its sender's key, its ledger id or its reference.
-
-    `is_error` means that the source says that the resource was entered in error.
-    """
-
-    kind: str
-    reference: str
-    record: bytes = b""
-    version: SourceVersion | None = None
-    is_error: bool = False
-
-
-class RecordCopy(NamedTuple):
-    """A new version with the content of the record `origin`, and with another `status` if one is given."""
-
-    new: RecordFingerprint
-    origin: bytes
-    status: str = ""
-
-
-class UnresolvedChange(NamedTuple):
-    """A change that matches no record or several. `key` identifies it, and `label` names it for a reviewer."""
-
-    key: bytes
-    label: str
-    reason: str
-
-
-@dataclass(slots=True)
-class DeduplicationResult:
-    """The changes to make in a chart, and counts of what was skipped.
-
-    Attributes:
-        payloads: The records to write.
-        fingerprints: The fingerprint of each payload.
-        withdrawn: The fingerprints of the final versions that must be written for withdrawn resources.
-        copies: The new versions that must be made from earlier records.
-        unresolved: The changes that a person must check.
-        observed: Fingerprints that need no record: later times of known versions, and replaced groups.
-        to_erase: Records that were withdrawn before, and that their source now says were entered in error.
-        corrected: Maps each new version to the record that it replaces.
-        history: The earlier versions of each new version.
-        same: Maps a skipped payload's id to the existing record.
-        about_patient: The URLs of the resources that name their patient, with their `meta.lastUpdated`.
-        restored: The number of known resources that are recorded again, because no node has their envelopes.
-        moved: The number of resources that were withdrawn from another patient's chart.
-        unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
-        renaming: The number of Patients that were skipped, because a result or a document had another identity.
-        completed: The new versions that keep content from their previous version, and therefore its categories.
-        wanted: The records whose content the comparison needs. The caller must read them and compare again.
-    """
-
-    payloads: list[Payload] = field(default_factory=list)
-    fingerprints: list[RecordFingerprint] = field(default_factory=list)
-    withdrawn: list[RecordFingerprint] = field(default_factory=list)
-    copies: list[RecordCopy] = field(default_factory=list)
-    unresolved: list[UnresolvedChange] = field(default_factory=list)
-    observed: list[RecordFingerprint] = field(default_factory=list)
-    to_erase: list[bytes] = field(default_factory=list)
-    corrected: dict[bytes, bytes] = field(default_factory=dict)
-    history: dict[bytes, Versions] = field(default_factory=dict)
-    same: dict[bytes, bytes] = field(default_factory=dict)
-    about_patient: dict[str, int] = field(default_factory=dict)
-    duplicates: int = 0
-    older: int = 0
-    erased: int = 0
-    alike: int = 0
-    restored: int = 0
-    moved: int = 0
-    unwithdrawn: int = 0
-    renaming: int = 0
-    completed: set[bytes] = field(default_factory=set)
-    wanted: set[bytes] = field(default_factory=set)
-
-    def drop(self, record_ids: Collection[bytes]) -> int:
-        """Remove the payloads and withdrawals with these ids, and return the number of those payloads."""
-        initial_count = len(self.payloads)
-        self.payloads = [payload for payload in self.payloads if payload.record not in record_ids]
-        self.fingerprints = [
-            fingerprint for fingerprint in self.fingerprints if fingerprint.record not in record_ids
-        ]
-        self.withdrawn = [
-            fingerprint for fingerprint in self.withdrawn if fingerprint.record not in record_ids
-        ]
-        self.copies = [record_copy for record_copy in self.copies if record_copy.new.record not in record_ids]
-        self.corrected = {
-            new_record: old_record
-            for new_record, old_record in self.corrected.items()
-            if new_record not in record_ids
-        }
-        return initial_count - len(self.payloads)
-
-    def rename(self, assigned_id: bytes, new_record_id: bytes) -> None:
-        """Give a payload another ledger id."""
-        self.payloads = [
-            replace(payload, record=new_record_id) if payload.record == assigned_id else payload
-            for payload in self.payloads
-        ]
-        self.fingerprints = [
-            fingerprint._replace(record=new_record_id) if fingerprint.record == assigned_id else fingerprint
-            for fingerprint in self.fingerprints
-        ]
-        self.history[new_record_id] = self.history.pop(assigned_id, [])
-        self.same = {
-            skipped_id: new_record_id if existing_id == assigned_id else existing_id
-            for skipped_id, existing_id in self.same.items()
-        }
-        self.same[assigned_id] = new_record_id
-
-    @property
-    def notes(self) -> tuple[str, ...]:
-        """Warnings for the operator."""
-        notes = (
-            (self.restored, "records that no node had any more, and that were restored as new versions: {}"),
-            (self.older, "records skipped because a newer version was already imported: {}"),
-            (
-                self.renaming,
-                "Patients not applied because results cannot change a chart's family name: {}. No result or "
-                "document changes a name or birth date. If either has changed, import the Patient alone",
-            ),
-            (
-                self.erased,
-                "records skipped because they were erased after an earlier import: {}. Use --again to import "
-                "them anyway",
-            ),
-            (
-                self.alike,
-                "records with the id of an earlier record but different content: {}. The ids may come from "
-                "different systems, so both were kept. If one corrects the other, run `consilium records correct`",
-            ),
-            (
-                self.moved,
-                "records that their source has moved from another patient: {}. They were withdrawn from that "
-                "chart, and `consilium erasure request` removes them from its history",
-            ),
-            (
-                self.unwithdrawn,
-                "records that their source has withdrawn, but whose type has no entered-in-error status: {}. "
-                "They stay visible until `consilium erasure request` removes them",
-            ),
-        )
-        unresolved = tuple(f"{change.label} needs review. {change.reason}" for change in self.unresolved)
-        return tuple(text.format(count) for count, text in notes if count) + unresolved
-
-
-class _Incoming(NamedTuple):
-    """An incoming payload with its fingerprint and its sender's version and conditions."""
-
-    payload: Payload
-    new: RecordFingerprint
-    condition: Condition
-    version: SourceVersion
-    is_created: bool = False
-    """Whether a client created it under a URN at the FHIR endpoint, so that its own id identifies nothing."""
-
-    @property
-    def resource(self) -> Mapping[str, Any]:
-        """The parsed resource. It is not kept, because it is ten times as large as its bytes."""
-        return parse(self.payload.raw)
 
 
 class RecordDeduplicator:
@@ -297,7 +139,7 @@ class RecordDeduplicator:
         Raises:
             Refused: `bundle.condition_failed`.
         """
-        changes, arrivals = self._changes, self._fingerprinted(payloads, entries)
+        changes, arrivals = self._changes, fingerprinted(self._fingerprinter, payloads, entries, self._new_id)
         self._lost_ids = set(lost_ids)
         if include_duplicates:
             changes.payloads, changes.fingerprints = (
@@ -319,13 +161,13 @@ class RecordDeduplicator:
             self._note_statuses(source_versions),
         )
         self._restore_serial_results(arrivals)
-        self._rival_ids = _rival_results(arrivals, replaced_groups)
+        self._rival_ids = rival_results(arrivals, replaced_groups)
         replacements_by_group = {
             self._fingerprinter.mark("group", name): (position, arrival.version)
             for position, arrival in enumerate(arrivals)
             for name in arrival.version.replaces
         }
-        pairs, reports = self._pair_conversions(arrivals), []
+        pairs, reports = conversion_pairs(self._index, arrivals), []
         self._note_halves(arrivals, deletions)
         is_report_batch = (
             any(entry.is_in_report for entry in entries)
@@ -336,7 +178,7 @@ class RecordDeduplicator:
             if arrival.new.record in recorded_ids:
                 changes.duplicates += 1
                 self._batch_resources.add(id(self._index.find(arrival.new.record)))
-            elif arrival.new.group in replacements_by_group and _precedes(
+            elif arrival.new.group in replacements_by_group and precedes(
                 position, arrival, replacements_by_group[arrival.new.group]
             ):
                 self._skip(arrival, None, is_older=True)
@@ -380,55 +222,10 @@ class RecordDeduplicator:
 
     # --- resources ----------------------------------------------------------------------------------------------------
 
-    def _fingerprinted(self, payloads: Sequence[Payload], entries: Sequence[Entry]) -> list[_Incoming]:
-        arrivals = []
-        for position, payload in enumerate(payloads):
-            entry = entries[position] if position < len(entries) else None
-            resource, record_id = parse(payload.raw), payload.record or self._new_id(str(position))
-            condition, version = (None, None) if entry is None else (entry.condition, entry.version)
-            fingerprint = self._fingerprinter.of(record_id, payload.header, resource, version)
-            arrivals.append(
-                _Incoming(
-                    payload if payload.record else replace(payload, record=record_id),
-                    fingerprint,
-                    condition or _UNCONDITIONAL,
-                    version or _UNVERSIONED,
-                    entry is not None and bool(entry.record) and payload.header.full_url.startswith("urn:"),
-                )
-            )
-        source_by_reference = {
-            reference: arrival.new.source
-            for arrival in arrivals
-            if arrival.new.is_original
-            for reference in derived_references(arrival.resource)
-        }
-        replacing_sources = {
-            arrival.new.source
-            for arrival in arrivals
-            if arrival.new.is_original
-            and arrival.version is _UNVERSIONED
-            and is_replacing_original(arrival.resource)
-        }
-        for position, arrival in enumerate(arrivals):
-            if source := source_by_reference.get(arrival.new.reference):
-                if arrival.new.essence and not arrival.new.is_original:
-                    fingerprint = arrival.new._replace(source=source)
-                else:
-                    fingerprint = self._fingerprinter.converted(arrival.new, arrival.resource, source)
-                is_update = arrival.version.is_update or source in replacing_sources
-                arrivals[position] = arrival._replace(
-                    new=fingerprint, version=arrival.version._replace(is_update=is_update)
-                )
-        flagged_fingerprints = retimed_corrections.flag_corrections([arrival.new for arrival in arrivals])
-        return [
-            arrival if fingerprint is arrival.new else arrival._replace(new=fingerprint)
-            for arrival, fingerprint in zip(arrivals, flagged_fingerprints, strict=True)
-        ]
-
-    def _with_unique_urns(self, arrivals: list[_Incoming]) -> list[_Incoming]:
+    def _with_unique_urns(self, arrivals: list[Arrival]) -> list[Arrival]:
         entries = [
             UrnEntry(
-                arrival.new, arrival.payload.raw, _has_identity(arrival) or bool(arrival.condition.unless)
+                arrival.new, arrival.payload.raw, has_identity(arrival) or bool(arrival.condition.unless)
             )
             for arrival in arrivals
         ]
@@ -442,39 +239,10 @@ class RecordDeduplicator:
                 if urn not in known_references:
                     self._false_duplicates.add(arrival.new.record)
             if payload is not arrival.payload:
-                arrivals[position] = self._with_payload(arrival, payload)
+                arrivals[position] = with_payload(self._fingerprinter, arrival, payload)
         return arrivals
 
-    def _with_payload(self, arrival: _Incoming, payload: Payload) -> _Incoming:
-        """Return an incoming resource after its name or its references have changed."""
-        own = self._fingerprinter.of(arrival.new.record, payload.header, parse(payload.raw))
-        name = arrival.new.name if arrival.new.name == arrival.new.key else own.name
-        fingerprint = arrival.new._replace(name=name, content=own.content, reference=own.reference)
-        return arrival._replace(payload=payload, new=fingerprint)
-
-    def _pair_conversions(self, arrivals: Sequence[_Incoming]) -> dict[int, _Pair]:
-        """Match resources converted from another format with the chart's records from earlier conversions.
-
-        Only incoming resources that match no record by key or name are considered, and only records that no other
-        resource of the batch matches.
-        """
-        if not any(arrival.new.source for arrival in arrivals):
-            return {}
-        versions_by_position = [self._index.find(arrival.new.key, arrival.new.name) for arrival in arrivals]
-        unknown_by_position = {
-            position: arrival.new
-            for position, arrival in enumerate(arrivals)
-            if arrival.new.source and not arrival.new.is_original and not versions_by_position[position]
-        }
-        if not unknown_by_position:
-            return {}
-        claimed_ids = set(map(id, versions_by_position))
-        return pair_conversions(
-            unknown_by_position,
-            [versions for versions in self._index.resources if versions and id(versions) not in claimed_ids],
-        )
-
-    def _record_or_skip(self, arrival: _Incoming, pair: _Pair | None) -> None:
+    def _record_or_skip(self, arrival: Arrival, pair: ConversionPair | None) -> None:
         """Record a resource, or skip it as a duplicate or an older version."""
         fingerprint, condition = arrival.new, arrival.condition
         if condition.unless and (matches := self._with_identifier(fingerprint.kind, condition.unless)):
@@ -494,7 +262,7 @@ class RecordDeduplicator:
             raise _condition_error(
                 f"the newest {fingerprint.kind} recorded here is not version {condition.version}"
             )
-        if fingerprint.updated_ms and _names_its_patient(arrival):
+        if fingerprint.updated_ms and names_its_patient(arrival):
             self._changes.about_patient[fingerprint.reference] = fingerprint.updated_ms
         if condition.record:
             # The sender saw the current version, so this one follows it even if it repeats old content.
@@ -510,7 +278,7 @@ class RecordDeduplicator:
             return self._skip(arrival, last_record(versions), is_older=True)
         return self._compare(arrival, versions, is_paired=pair is not None)
 
-    def _patient_changed_by(self, arrival: _Incoming, *, is_in_report: bool) -> Versions | None:
+    def _patient_changed_by(self, arrival: Arrival, *, is_in_report: bool) -> Versions | None:
         """Return the chart's Patient if a result or a document gives the patient another name or birth date.
 
         A file that reports a death counts as a document. The source that registered the patient may update its own
@@ -531,7 +299,7 @@ class RecordDeduplicator:
         if (
             is_document
             and not new.source
-            and _has_identity(arrival)
+            and has_identity(arrival)
             and self._index.find(new.name) in patients[:1]
         ):
             return None
@@ -552,7 +320,7 @@ class RecordDeduplicator:
         return None
 
     def _keep_identity(
-        self, arrivals: list[_Incoming], position: int, registered: Versions, pairs: dict[int, _Pair]
+        self, arrivals: list[Arrival], position: int, registered: Versions, pairs: dict[int, ConversionPair]
     ) -> None:
         """Skip a Patient that must not become the chart's newest. If it reports a death, record only that change."""
         arrival = arrivals[position]
@@ -575,9 +343,9 @@ class RecordDeduplicator:
             return False
         return fingerprint.sent_at < self._index.replaced.get(fingerprint.group, (0, 0))
 
-    def _compare(self, arrival: _Incoming, versions: Versions, *, is_paired: bool) -> None:
+    def _compare(self, arrival: Arrival, versions: Versions, *, is_paired: bool) -> None:
         fingerprint, changes = arrival.new, self._changes
-        is_lasting = is_paired or _has_identity(arrival)
+        is_lasting = is_paired or has_identity(arrival)
         if not versions or not is_lasting:
             # A search identifies a resource by URL, and a bulk export by id.
             same_content = self._index.contents.get(fingerprint.content)
@@ -643,8 +411,8 @@ class RecordDeduplicator:
     def _record_reports(
         self,
         reports: Sequence[int],
-        pairs: dict[int, _Pair],
-        arrivals: list[_Incoming],
+        pairs: dict[int, ConversionPair],
+        arrivals: list[Arrival],
         deletions: Sequence[Deletion],
     ) -> None:
         """Record the senders' reports, each with all of its current results. Withdraw a report that has no results
@@ -690,13 +458,9 @@ class RecordDeduplicator:
                 )
                 self._skip(arrival, None)
             else:
-                self._record_or_skip(self._rewritten(arrival, raw), pair)
+                self._record_or_skip(rewritten(self._fingerprinter, arrival, raw), pair)
 
-    def _rewritten(self, arrival: _Incoming, raw: bytes) -> _Incoming:
-        fingerprint = self._fingerprinter.rewritten(arrival.new, arrival.payload.header, raw)
-        return arrival._replace(payload=replace(arrival.payload, raw=raw), new=fingerprint)
-
-    def _versions_of(self, arrival: _Incoming) -> Versions:
+    def _versions_of(self, arrival: Arrival) -> Versions:
         """Return the known versions of an incoming resource."""
         fingerprint, condition = arrival.new, arrival.condition
         if condition.instead:
@@ -725,7 +489,7 @@ class RecordDeduplicator:
         is_timed = fingerprint.kind in ("Observation", "DiagnosticReport")
         return versions if is_free and (not is_timed or overlap(fingerprint, versions[-1])) else []
 
-    def _add(self, arrival: _Incoming, versions: Versions) -> None:
+    def _add(self, arrival: Arrival, versions: Versions) -> None:
         changes, fingerprint = self._changes, arrival.new
         if (previous_version := retimed_corrections.last_stated(versions)) is not None:
             fingerprint = fingerprint._replace(lacks_original=previous_version.lacks_original)
@@ -761,9 +525,7 @@ class RecordDeduplicator:
         self._batch_resources.add(id(indexed_versions))
         self._index_identifiers(indexed_versions)
 
-    def _skip(
-        self, arrival: _Incoming, existing: RecordFingerprint | None, *, is_older: bool = False
-    ) -> None:
+    def _skip(self, arrival: Arrival, existing: RecordFingerprint | None, *, is_older: bool = False) -> None:
         if (
             existing is not None
             and existing.record in self._lost_ids
@@ -779,7 +541,7 @@ class RecordDeduplicator:
             if arrival.new.essence and existing.reference not in ("", arrival.new.reference):
                 self._renamed[arrival.new.reference] = existing.reference
 
-    def _restore(self, arrival: _Incoming, lost_fingerprint: RecordFingerprint) -> None:
+    def _restore(self, arrival: Arrival, lost_fingerprint: RecordFingerprint) -> None:
         """Restore a lost record by recording an incoming resource with the same content as its next version."""
         changes, versions = self._changes, self._index.find(lost_fingerprint.record)
         lost_version = next(
@@ -817,7 +579,7 @@ class RecordDeduplicator:
 
     # --- different facts under one key --------------------------------------------------------------------------------
 
-    def _place(self, arrivals: list[_Incoming], position: int, pairs: dict[int, _Pair]) -> None:
+    def _place(self, arrivals: list[Arrival], position: int, pairs: dict[int, ConversionPair]) -> None:
         """Give an incoming resource the name of a sibling if it must not replace the record that has its key."""
         arrival = arrivals[position]
         new = arrival.new
@@ -862,16 +624,18 @@ class RecordDeduplicator:
         if placement.problem:
             self._report(arrivals[position].new.name, new, placement.problem)
 
-    def _rename(self, arrivals: list[_Incoming], position: int, resource_id: str) -> None:
+    def _rename(self, arrivals: list[Arrival], position: int, resource_id: str) -> None:
         """Give an incoming resource another id, and change the batch's references to it."""
         arrival = arrivals[position]
         header = arrival.payload.header
         full_url = header.full_url.removesuffix(header.resource_id) + resource_id if header.full_url else ""
-        arrivals[position] = self._with_payload(arrival, renamed(arrival.payload, resource_id, full_url))
+        arrivals[position] = with_payload(
+            self._fingerprinter, arrival, renamed(arrival.payload, resource_id, full_url)
+        )
         new_names = {arrival.new.reference: arrivals[position].new.reference}
         for other_position, other in enumerate(arrivals):
             if (payload := relinked(other.payload, new_names)) is not other.payload:
-                arrivals[other_position] = self._with_payload(other, payload)
+                arrivals[other_position] = with_payload(self._fingerprinter, other, payload)
         self._changes.payloads = [relinked(payload, new_names) for payload in self._changes.payloads]
 
     def _replace_under_alias(self, newer_versions: Versions, older_versions: Versions) -> None:
@@ -892,7 +656,7 @@ class RecordDeduplicator:
         label = f"{version.kind} {version.record.hex()}".strip()
         self._changes.unresolved.append(UnresolvedChange(key + reason.encode(), label, reason))
 
-    def _report_unknown_parents(self, arrivals: Sequence[_Incoming]) -> None:
+    def _report_unknown_parents(self, arrivals: Sequence[Arrival]) -> None:
         for arrival in arrivals:
             if not (parent := self._fingerprinter.mark("group", arrival.version.parent)):
                 continue
@@ -926,7 +690,7 @@ class RecordDeduplicator:
     def _message_key(self, version: SourceVersion) -> _MessageKey:
         return self._fingerprinter.mark("group", version.group), (version.sent_ms, version.message_ms)
 
-    def _note_halves(self, arrivals: Sequence[_Incoming], deletions: Sequence[Deletion]) -> None:
+    def _note_halves(self, arrivals: Sequence[Arrival], deletions: Sequence[Deletion]) -> None:
         for arrival in arrivals:
             if (code := self._pressures.codes.of(arrival.new)) not in ("", PANEL):
                 self._halves.setdefault(self._message_key(arrival.version), {})[arrival.new.name] = code
@@ -935,7 +699,9 @@ class RecordDeduplicator:
                 key_hash = self._fingerprinter.mark("key", version.key)
                 self._halves.setdefault(self._message_key(version), {})[key_hash] = code
 
-    def _record_pressure(self, arrivals: list[_Incoming], position: int, pairs: dict[int, _Pair]) -> None:
+    def _record_pressure(
+        self, arrivals: list[Arrival], position: int, pairs: dict[int, ConversionPair]
+    ) -> None:
         """Record a panel in place of its stored halves, or a half as a part of its stored panel."""
         arrival = arrivals[position]
         new, version, raw = arrival.new, arrival.version, arrival.payload.raw
@@ -961,7 +727,7 @@ class RecordDeduplicator:
         elif match.raw is not None:
             latest = match.correction or new
             times = new._replace(sent_ms=latest.sent_ms, sequence=latest.sequence, stage=latest.stage)
-            arrivals[position] = self._rewritten(arrival._replace(new=times), match.raw)
+            arrivals[position] = rewritten(self._fingerprinter, arrival._replace(new=times), match.raw)
         self._place(arrivals, position, pairs)
         self._record_or_skip(arrivals[position], pairs.get(position))
         versions = self._index.find(self._changes.same.get(new.record, new.record))
@@ -972,7 +738,7 @@ class RecordDeduplicator:
                     self._withdraw(_empty_fingerprint(), half_versions)
         return None
 
-    def _as_panel(self, half: _Incoming, panel: RecordFingerprint, raw: bytes | None) -> _Incoming:
+    def _as_panel(self, half: Arrival, panel: RecordFingerprint, raw: bytes | None) -> Arrival:
         """Return an incoming half under the names of its panel, and with the panel's new content if there is any."""
         if half.new.reference != panel.reference:
             self._renamed[half.new.reference] = panel.reference
@@ -1005,7 +771,7 @@ class RecordDeduplicator:
 
     # --- empty fields -------------------------------------------------------------------------------------------------
 
-    def _completed(self, arrival: _Incoming, previous: RecordFingerprint) -> _Incoming:
+    def _completed(self, arrival: Arrival, previous: RecordFingerprint) -> Arrival:
         """Return a new version with the elements of the previous version that its message left empty."""
         new, version = arrival.new, arrival.version
         elements = [DEATH] if new.kind == "Patient" else []
@@ -1025,7 +791,7 @@ class RecordDeduplicator:
         raw = partial_updates.completed(arrival.payload.raw, old, elements)
         return arrival if raw is arrival.payload.raw else self._combined(arrival, raw, previous)
 
-    def _with_late_death(self, arrival: _Incoming, versions: Versions) -> _Incoming | None:
+    def _with_late_death(self, arrival: Arrival, versions: Versions) -> Arrival | None:
         """Return the current Patient with the death that an older message reports, unless a version has settled it."""
         resource, newest = arrival.resource, versions[-1]
         has_died = is_deceased(resource)
@@ -1042,9 +808,9 @@ class RecordDeduplicator:
         )
         return self._combined(arrival._replace(new=times), raw, newest)
 
-    def _combined(self, arrival: _Incoming, raw: bytes, previous: RecordFingerprint) -> _Incoming:
+    def _combined(self, arrival: Arrival, raw: bytes, previous: RecordFingerprint) -> Arrival:
         """Return an incoming resource whose content, `raw`, comes partly from its previous version."""
-        arrival = self._rewritten(arrival, raw)
+        arrival = rewritten(self._fingerprinter, arrival, raw)
         payload, period = arrival.payload, data_period(arrival.resource)
         header, classes = payload.header, payload.classes
         if period is not None:
@@ -1096,11 +862,13 @@ class RecordDeduplicator:
                 changed_orders[group] = change.number
         return changed_orders
 
-    def _with_latest_status(self, arrival: _Incoming) -> _Incoming:
+    def _with_latest_status(self, arrival: Arrival) -> Arrival:
         if not (status := order_status.later_status(self._index, arrival.new)):
             return arrival
-        return self._rewritten(
-            arrival, order_status.with_status(arrival.payload.raw, arrival.new.kind, status)
+        return rewritten(
+            self._fingerprinter,
+            arrival,
+            order_status.with_status(arrival.payload.raw, arrival.new.kind, status),
         )
 
     def _change_statuses(self, changed_orders: Mapping[bytes, str]) -> None:
@@ -1155,7 +923,7 @@ class RecordDeduplicator:
                     )
                     self._observe(note, versions)
 
-    def _restore_serial_results(self, arrivals: Sequence[_Incoming]) -> None:
+    def _restore_serial_results(self, arrivals: Sequence[Arrival]) -> None:
         """Restore a result that was withdrawn because a correction was matched to it by mistake. The mistake becomes
         evident when the result that the correction really refers to arrives late.
         """
@@ -1211,7 +979,7 @@ class RecordDeduplicator:
                 self._batch_resources.add(id(versions))
 
     def _delete(self, deletion: Deletion) -> None:
-        version = deletion.version or _UNVERSIONED
+        version = deletion.version or UNVERSIONED
         name_hash, key_hash = (
             self._fingerprinter.mark("name", deletion.reference),
             self._fingerprinter.mark("key", version.key),
@@ -1246,7 +1014,7 @@ class RecordDeduplicator:
 
     def _retracted_resources(self, deletion: Deletion, versions: Versions) -> list[Versions]:
         """Return those of a resource and its siblings that a deletion means."""
-        version = deletion.version or _UNVERSIONED
+        version = deletion.version or UNVERSIONED
         if not version.key or versions[-1].kind not in statements.TYPES:
             return [versions]
         family = self._conflicts.family(
@@ -1256,7 +1024,7 @@ class RecordDeduplicator:
 
     def _deleted_versions(self, deletion: Deletion) -> Versions:
         """Return the known versions of the resource that a deletion names."""
-        version, keyed_hash = deletion.version or _UNVERSIONED, self._fingerprinter.mark
+        version, keyed_hash = deletion.version or UNVERSIONED, self._fingerprinter.mark
         versions = self._index.find(
             keyed_hash("key", version.key), deletion.record, keyed_hash("name", deletion.reference)
         )
@@ -1360,60 +1128,6 @@ def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerpr
 
 def _is_retracted(fingerprint: RecordFingerprint) -> bool:
     return bool(fingerprint.withdrawal) or fingerprint.stage is Stage.RETRACTED
-
-
-def _rival_results(
-    arrivals: Sequence[_Incoming], replaced_groups: Mapping[bytes, tuple[int, int]]
-) -> set[bytes]:
-    """Return the final results that share a guessed key, so that a later correction cannot mean all of them."""
-    results_by_key: dict[bytes, list[RecordFingerprint]] = {}
-    for _, new, _, version, _ in arrivals:
-        is_replaced = new.sent_at < replaced_groups.get(new.group, (0, 0))
-        if is_replaced and version.is_guess and new.kind == "Observation" and new.stage is Stage.FINAL:
-            results_by_key.setdefault(new.key, []).append(new)
-    return {
-        result.record
-        for results in results_by_key.values()
-        if len({result.essence for result in results}) > 1
-        for result in results
-    }
-
-
-def _precedes(
-    position: int, member: _Incoming, replacing_position_and_version: tuple[int, SourceVersion]
-) -> bool:
-    """Return whether the report or list that a resource belongs to is replaced by a later message in the same file,
-    where both messages have the same timestamps.
-    """
-    own_version, (replacing_position, replacing_version) = member.version, replacing_position_and_version
-    is_tie = (own_version.sent_ms, own_version.message_ms) == (
-        replacing_version.sent_ms,
-        replacing_version.message_ms,
-    )
-    return is_tie and position < replacing_position and own_version.group not in own_version.replaces
-
-
-def _names_its_patient(arrival: _Incoming) -> bool:
-    """Return whether a resource has a URL on a source server and names its patient, so that a change of patient can be
-    detected. Resources from the gateway's own FHIR endpoint are excluded, because the endpoint moves them between
-    charts itself.
-    """
-    url = arrival.new.reference
-    return (
-        is_address(url) and base_in(url) is None and not {"subject", "patient"}.isdisjoint(arrival.resource)
-    )
-
-
-def _has_identity(arrival: _Incoming) -> bool:
-    return (
-        bool(arrival.new.key)
-        or arrival.condition.is_update
-        or (_is_lasting(arrival.payload) and not arrival.is_created)
-    )
-
-
-def _is_lasting(payload: Payload) -> bool:
-    return is_address(payload.header.full_url) or len(payload.header.resource_id) >= LASTING_ID_CHARS
 
 
 def _condition_error(reason: str) -> Refused:

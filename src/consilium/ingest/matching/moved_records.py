@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.ingest.matching.deduplication import DeduplicationResult, UnresolvedChange
+from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Withdrawal, derived_references, parse
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.validation.sender_addresses import base_in

@@ -30,7 +30,7 @@ from consilium.ingest.chart_import import QueuedRun
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
-from consilium.ingest.matching.deduplication import Deletion
+from consilium.ingest.matching.arrivals import Deletion
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice

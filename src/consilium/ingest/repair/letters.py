@@ -25,7 +25,7 @@ from consilium.ingest.classification.classifier import Classified
 from consilium.ingest.classification.letters import LETTER_TYPES, SCREENED_LABEL, is_letter
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, has_standing_consent, notice_id
-from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import OwnRecord
 from consilium.ingest.matching.record_index import RecordIndex, last_record

@@ -18,8 +18,8 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir import values
 from consilium.formats.us_core.vital_signs import PANEL
 from consilium.ingest.matching.blood_pressures import PressureCodes
+from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.conversions import GROUPED_KINDS, pair_conversions
-from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from consilium.client.operations.records.records import Payload
-from consilium.ingest.matching.deduplication import DeduplicationResult, RecordDeduplicator
+from consilium.ingest.matching.chart_changes import DeduplicationResult
+from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.order_status import with_status
 from consilium.ingest.matching.record_index import RecordIndex

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consilium.database import Database
-from consilium.ingest.matching.deduplication import UnresolvedChange
+from consilium.ingest.matching.chart_changes import UnresolvedChange
 from consilium.ingest.review.items import NO_ORIGINAL, PARTLY_CONVERTED, Finding
 from consilium.ingest.review.store import ReviewQueue
 
