@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from consilium.config.loader import Config
-from consilium.config.sections import PEERS_MAX, Peer
+from consilium.config.sections.node import PEERS_MAX, Peer
 from consilium.contracts.network.ballot import newest_key
 from consilium.node.app.startup import (
     NodeResources,

@@ -26,7 +26,7 @@ from consilium.appkit import plugins
 from consilium.config import backup_status
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
-from consilium.config.sections import BackupSection
+from consilium.config.sections.stores import BackupSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.backup.baseline import BackupMemory
 from consilium.node.backup.upgrade import upgrade_warning

@@ -9,7 +9,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, Protocol
 
-from consilium.config.sections import BackupSection
+from consilium.config.sections.stores import BackupSection
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
 from consilium.runtime.net.outbound import DIRECT, Outbound

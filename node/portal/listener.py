@@ -17,7 +17,7 @@ import msgspec
 from consilium.appkit.policy.operations import OperationClass
 from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import enrolment_tags, patient_requests
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.contracts.people import identity
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader

@@ -26,7 +26,7 @@ from aiohttp import WSCloseCode, hdrs, web
 
 from consilium.client.rpc.streaming import PARTIAL_HEADER, SIGNATURE_HEADER
 from consilium.client.rpc.values import encode_json
-from consilium.config.sections import RPC_RELOADABLE_KEYS, RpcSection
+from consilium.config.sections.node import RPC_RELOADABLE_KEYS, RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import CONTENT_TYPE, Metrics
 from consilium.node.rpc.api import NodeApi

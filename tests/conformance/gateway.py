@@ -19,7 +19,7 @@ from consilium.appkit import plugins
 from consilium.client.operations.network import credentials
 from consilium.client.operations.records import records
 from consilium.config.loader import load_config
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 from consilium.database import open_database
 from consilium.gateway.app import server
 from consilium.gateway.bulk.wiring import Hospital

@@ -10,7 +10,7 @@ from unittest import mock
 from consilium.appkit import plugins
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import HeaderFields, Payload
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 from consilium.gateway.app import server
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.charts import records as chart_records

@@ -31,7 +31,7 @@ from consilium.client.rpc.values import (
 )
 from consilium.config.layout import CARD_FILE, CONFIG_FILE, WALLET_FILE
 from consilium.config.loader import Config, Peer, load_config, read_peers, write_config, write_peers
-from consilium.config.sections import host_and_port
+from consilium.config.sections.values import host_and_port
 from consilium.contracts.kernel.settings import DEFAULTS
 from consilium.contracts.network import rules
 from consilium.contracts.people import identity

@@ -16,7 +16,7 @@ import structlog
 
 from consilium.client.rpc.values import Hex32, decode_json, encode_json
 from consilium.config.loader import Config, Peer, read_peers
-from consilium.config.sections import PEERS_MAX
+from consilium.config.sections.node import PEERS_MAX
 from consilium.contracts.network import operators
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation

@@ -17,7 +17,7 @@ from consilium.appkit import plugins
 from consilium.client.format_version import refuse_newer
 from consilium.client.rpc.values import Hex32, decode_json, encode_json
 from consilium.config.loader import Peer
-from consilium.config.sections import PEERS_MAX
+from consilium.config.sections.node import PEERS_MAX
 from consilium.contracts.people.identity import Role
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag

@@ -16,7 +16,7 @@ from consilium.config.addresses import THIS_MACHINE, own_tls, own_token, rpc_url
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import CARD_FILE
 from consilium.config.loader import Config, Peer
-from consilium.config.sections import host_and_port
+from consilium.config.sections.values import host_and_port
 from consilium.contracts.kernel.key_uses import VOTING
 from consilium.contracts.people.identity import Role
 from consilium.ledger.crypto import SEED_BYTES, SigningKey

@@ -13,7 +13,7 @@ from typing import Final
 
 from email_validator import EmailNotValidError, validate_email
 
-from consilium.config.sections import NotificationsSection
+from consilium.config.sections.services import NotificationsSection
 from consilium.ledger.errors import Refused
 from consilium.node.services.notifications.messages import Message
 from consilium.node.services.notifications.outcomes import Attempt, Outcome

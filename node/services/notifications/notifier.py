@@ -11,7 +11,7 @@ import aiohttp
 import structlog
 
 from consilium.client.rpc import patient_requests as calls
-from consilium.config.sections import NotificationsSection
+from consilium.config.sections.services import NotificationsSection
 from consilium.contracts.people.suspensions import SUSPENSIONS
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database import Database, DatabaseTransaction

@@ -17,7 +17,7 @@ from joserfc import jwt
 from joserfc.jwk import ECKey
 from yarl import URL
 
-from consilium.config.sections import NotificationsSection
+from consilium.config.sections.services import NotificationsSection
 from consilium.ledger.errors import Refused
 from consilium.node.services.notifications.messages import Message
 from consilium.node.services.notifications.outcomes import Attempt, Outcome

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from consilium.client.rpc import patient_requests as calls
-from consilium.config.sections import NotificationsSection
+from consilium.config.sections.services import NotificationsSection
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import DatabaseTransaction
 from consilium.ledger.errors import Refused

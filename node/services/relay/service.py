@@ -19,7 +19,7 @@ from consilium.client.operations.identity.carried import Carried, require_signed
 from consilium.client.rpc import Committed
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.key_choice import transaction_key
-from consilium.config.sections import CarryingSection
+from consilium.config.sections.services import CarryingSection
 from consilium.contracts.people.carried import CarriedAct
 from consilium.contracts.registry import Registry
 from consilium.ledger import codec

@@ -17,7 +17,7 @@ from typing import Final
 
 import structlog
 
-from consilium.config.sections import RoomsSection
+from consilium.config.sections.services import RoomsSection
 from consilium.ledger.errors import Refused
 from consilium.node.services.signaling.api import Relays
 from consilium.runtime.files import read_secret

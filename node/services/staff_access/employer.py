@@ -16,7 +16,7 @@ from consilium.appkit.policy.access import UNLIMITED, Access, Assignment, access
 from consilium.appkit.policy.licences import Licence, issued_licences, licence_state
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.policy.roles import ANY
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 from consilium.contracts.access.access import AccessRequest
 from consilium.contracts.kernel import classes
 from consilium.contracts.people import identity, licences

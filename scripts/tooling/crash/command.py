@@ -23,7 +23,7 @@ from unittest.mock import patch
 
 from consilium.client.rpc.values import Hex32
 from consilium.config.loader import write_peers
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.p2p.mesh import Address
 from consilium.runtime.logging.setup import configure_logging

@@ -7,7 +7,8 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import msgspec
 
-from consilium.config.sections import SECTIONS, Section
+from consilium.config.sections import SECTIONS
+from consilium.config.sections.values import Section
 from scripts.tooling.docs.markdown import code, prose, table
 
 UNITS = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))

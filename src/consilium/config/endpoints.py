@@ -10,7 +10,8 @@ from yarl import URL
 
 from consilium.client.witnessing.policy import POLICY_BYTES_MAX, WitnessPolicy
 from consilium.config.hybrid_tls import database_servers
-from consilium.config.sections import Config, host_and_port
+from consilium.config.sections import Config
+from consilium.config.sections.values import host_and_port
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded
 from consilium.runtime.net.listener import is_loopback

@@ -25,16 +25,10 @@ import msgspec
 from msgspec import Meta
 
 from consilium.client.rpc.values import from_json_value
-from consilium.config.sections import (
-    PEERS_MAX,
-    SECTIONS,
-    TABLE_LISTS,
-    Config,
-    Peer,
-    Port,
-    Section,
-    roles_by_group,
-)
+from consilium.config.sections import SECTIONS, TABLE_LISTS, Config
+from consilium.config.sections.gateway import roles_by_group
+from consilium.config.sections.node import PEERS_MAX, Peer
+from consilium.config.sections.values import Port, Section
 from consilium.ledger.errors import Refused
 from consilium.runtime.edited_files import TomlFile, read_toml
 from consilium.runtime.files import read_bounded, write_atomically

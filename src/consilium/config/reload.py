@@ -16,7 +16,8 @@ import structlog
 
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
-from consilium.config.sections import RPC_RELOADABLE_KEYS, SECTIONS
+from consilium.config.sections import SECTIONS
+from consilium.config.sections.node import RPC_RELOADABLE_KEYS
 from consilium.config.strict import require_safe_gateway, require_safe_node
 from consilium.ledger.errors import Refused
 from consilium.runtime.logging.setup import configure_logging

@@ -18,7 +18,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.key_choice import transaction_key
 from consilium.config.loader import Config
-from consilium.config.sections import host_and_port
+from consilium.config.sections.values import host_and_port
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import sign_transaction

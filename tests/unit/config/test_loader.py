@@ -17,7 +17,9 @@ from consilium.config.loader import (
     write_peers,
     write_ports,
 )
-from consilium.config.sections import PEERS_MAX, SECTIONS, host_and_port
+from consilium.config.sections import SECTIONS
+from consilium.config.sections.node import PEERS_MAX
+from consilium.config.sections.values import host_and_port
 from consilium.ledger.errors import Refused
 
 KEY = "ab" * 32

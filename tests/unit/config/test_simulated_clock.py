@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from consilium.config.loader import Config
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.config.simulated_clock import CLOCK_FILE, clock_environment, node_clock
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import CLOCK_VARIABLE

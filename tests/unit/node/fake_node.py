@@ -22,7 +22,7 @@ from consilium.client.rpc.results import (
     Withheld,
 )
 from consilium.client.rpc.values import Cursor
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.ledger.block import CommitCertificate, Seal
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused

@@ -25,7 +25,7 @@ from consilium.config import wallet_passphrase as sources
 from consilium.config.addresses import own_tls, rpc_url
 from consilium.config.layout import node_config as node_config, wallet_path
 from consilium.config.loader import Config
-from consilium.config.sections import time_zone_of
+from consilium.config.sections.values import time_zone_of
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis import ceremony

@@ -19,7 +19,7 @@ from consilium.config.addresses import own_tls, own_token, rpc_url
 from consilium.config.layout import CARD_FILE, node_config
 from consilium.config.loader import Config
 from consilium.config.port_owners import node_processes
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis

@@ -17,7 +17,7 @@ from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, genesis, secrets
 from consilium.cli.doctor.peer_probe import PeerProbeResult
 from consilium.config.addresses import ALL_INTERFACES
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.node.membership.invitations.joining_node import KEPT_FILE
 from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault
 from consilium.p2p.dialer import Dialer

@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 from consilium.client.rpc import RpcClient
 from consilium.config.institution_wallet import open_wallet
-from consilium.config.sections import Config, roles_by_group
+from consilium.config.sections import Config
+from consilium.config.sections.gateway import roles_by_group
 from consilium.contracts.network.operator_list import OPERATOR_LISTS
 from consilium.contracts.people import identity
 from consilium.contracts.people.online_keys import KEY_SETS, KeySet

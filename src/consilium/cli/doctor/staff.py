@@ -8,7 +8,7 @@ from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.network import responsiveness
 from consilium.cli.doctor.own_files import configuration
-from consilium.config.sections import roles_by_group
+from consilium.config.sections.gateway import roles_by_group
 from consilium.database.layout import was_created
 from consilium.ledger.errors import Refused
 

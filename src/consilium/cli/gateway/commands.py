@@ -21,7 +21,7 @@ from consilium.cli.context.nodes import target, wallet_of
 from consilium.cli.gateway import clients, connector, folder, roles, staff
 from consilium.cli.gateway.database import database_of
 from consilium.config.institution_wallet import InstitutionWallet
-from consilium.config.sections import GATEWAY_WORKERS_MAX
+from consilium.config.sections.values import GATEWAY_WORKERS_MAX
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.garbage_collection import tune_garbage_collector

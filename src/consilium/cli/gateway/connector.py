@@ -15,7 +15,7 @@ from consilium.appkit.cli.timestamps import when
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.nodes import node_config, target, wallet_of
 from consilium.config.institution_wallet import InstitutionWallet
-from consilium.config.sections import FollowSection
+from consilium.config.sections.gateway import FollowSection
 from consilium.gateway import errors  # noqa: F401 (declares `following.bad_source`)
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony

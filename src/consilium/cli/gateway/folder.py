@@ -19,7 +19,7 @@ from consilium.cli.gateway.database import database_of
 from consilium.config import portal_address
 from consilium.config.layout import CARD_FILE, CONFIG_FILE, WALLET_FILE, wallet_path
 from consilium.config.loader import Config, write_config
-from consilium.config.sections import NodeSection, RpcSection
+from consilium.config.sections.node import NodeSection, RpcSection
 from consilium.database import wallet_folder
 from consilium.database.layout import ID_FILE
 from consilium.gateway.applications.settings import SETTINGS_FILE

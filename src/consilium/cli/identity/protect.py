@@ -19,7 +19,7 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, wallet_path
 from consilium.config.loader import Config
 from consilium.config.pkcs11_token import token_passphrase
-from consilium.config.sections import CustodianSection
+from consilium.config.sections.services import CustodianSection
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
 from consilium.runtime.hardening import PIN_VARIABLE

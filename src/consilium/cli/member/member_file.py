@@ -28,7 +28,8 @@ from consilium.cli.member.staff_file import StaffEntry, read_spreadsheet
 from consilium.config.layout import CONFIG_FILE, WALLET_FILE
 from consilium.config.loader import CONFIG_BYTES_MAX, Config, parse_config
 from consilium.config.safeguards import missing_safeguards
-from consilium.config.sections import SECTIONS, roles_by_group
+from consilium.config.sections import SECTIONS
+from consilium.config.sections.gateway import roles_by_group
 from consilium.config.strict import folder_problems
 from consilium.contracts.kernel.key_uses import USES
 from consilium.contracts.network.ballot import OPERATORS_MAX

@@ -24,7 +24,7 @@ from consilium.config.backup_status import is_verification_due
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.loader import Config
 from consilium.config.outbound import outbound_of
-from consilium.config.sections import BackupSection
+from consilium.config.sections.stores import BackupSection
 from consilium.database import errors  # noqa: F401 (declares the codes that a node may report)
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused

@@ -30,7 +30,7 @@ from consilium.config.addresses import ALL_INTERFACES, HOST_RPC_PORT, THIS_MACHI
 from consilium.config.editor import change_config
 from consilium.config.layout import CARD_FILE, CONFIG_FILE
 from consilium.config.loader import variable_of
-from consilium.config.sections import host_and_port
+from consilium.config.sections.values import host_and_port
 from consilium.database.layout import was_created
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony

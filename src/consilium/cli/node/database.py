@@ -19,7 +19,7 @@ from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE, wallet_path
 from consilium.config.loader import Config, variable_of
-from consilium.config.sections import DatabaseSection
+from consilium.config.sections.stores import DatabaseSection
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from consilium.appkit.cli.output import ExitStatus, Report, example, with_notes,
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config
-from consilium.config.sections import time_zone_of
+from consilium.config.sections.values import time_zone_of
 from consilium.formats import strict
 
 EPILOG: Final = example(

@@ -24,7 +24,7 @@ from consilium.config.loader import Config
 from consilium.config.outbound import outbound_of
 from consilium.config.portal_address import addresses
 from consilium.config.reload import ENDPOINT, ConfigReloader
-from consilium.config.sections import LoginSection
+from consilium.config.sections.gateway import LoginSection
 from consilium.config.staff_names import note_login
 from consilium.config.strict import require_safe_gateway
 from consilium.database import new_staff

@@ -12,7 +12,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
-from consilium.config.sections import time_zone_of
+from consilium.config.sections.values import time_zone_of
 from consilium.database import Database, open_database
 from consilium.formats import strict
 from consilium.gateway.smart.session_keys import stored_session

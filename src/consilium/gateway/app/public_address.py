@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from consilium.config import gateway_address
 from consilium.config.loader import Config
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 
 
 def public_url(section: GatewaySection, port: int) -> str:

@@ -20,7 +20,7 @@ import structlog
 
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
-from consilium.config.sections import LogSection
+from consilium.config.sections.process import LogSection
 from consilium.gateway.app.pipeline_connection import NodeAddress
 from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger.errors import Refused

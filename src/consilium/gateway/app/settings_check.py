@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import structlog
 
 from consilium.config.port_owners import describe_port_conflict
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 from consilium.gateway.mllp.settings import networks
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 
 from consilium.appkit.policy.access import Assignment
 from consilium.appkit.policy.roles import RoleDefinition, shipped_roles
-from consilium.config.sections import roles_by_group
+from consilium.config.sections.gateway import roles_by_group
 from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.applications.schema import ROLES, SCHEMA
 from consilium.ledger.errors import Refused

@@ -13,7 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from consilium.config.sections import TelemetrySection, host_and_port
+from consilium.config.sections.process import TelemetrySection
+from consilium.config.sections.values import host_and_port
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.outbound import DIRECT, Outbound
 

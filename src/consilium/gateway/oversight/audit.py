@@ -17,7 +17,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Keep
-from consilium.config.sections import time_zone_of
+from consilium.config.sections.values import time_zone_of
 from consilium.contracts.access import accounting, emergency
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation

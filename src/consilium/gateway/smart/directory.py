@@ -7,7 +7,7 @@ from typing import Protocol
 
 import structlog
 
-from consilium.config.sections import roles_by_group
+from consilium.config.sections.gateway import roles_by_group
 
 _log = structlog.get_logger("gateway")
 

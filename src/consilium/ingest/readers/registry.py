@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consilium.config.sections import time_zone_of
+from consilium.config.sections.values import time_zone_of
 from consilium.ingest.readers.fhir_json import FhirJson
 from consilium.ingest.readers.fhir_xml import FhirXml
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles

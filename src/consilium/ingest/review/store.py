@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import sqlalchemy as sa
 
-from consilium.config.sections import IntakeSection
+from consilium.config.sections.gateway import IntakeSection
 from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import (

@@ -38,7 +38,8 @@ from consilium.config.addresses import (
 from consilium.config.editor import change_config
 from consilium.config.layout import CARD_FILE, CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.config.loader import Config, load_config, write_peers
-from consilium.config.sections import Peer, host_and_port
+from consilium.config.sections.node import Peer
+from consilium.config.sections.values import host_and_port
 from consilium.config.simulated_clock import CLOCK_FILE, clock_environment, on_loopback, reach
 from consilium.ledger.errors import DETAIL_CHARS_MAX, Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json

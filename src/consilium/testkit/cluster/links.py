@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from consilium.config.loader import write_peers
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.runtime.net.ports import LOOPBACK
 from consilium.testkit.cluster.folder import NodeFolder
 

@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.client.rpc.disclosure_log import Disclosure
 from consilium.client.wallet import Wallet
-from consilium.config.sections import CarryingSection, RoomsSection
+from consilium.config.sections.services import CarryingSection, RoomsSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.app.institution import letter_kinds
 from consilium.node.custody.custodian import Custodian

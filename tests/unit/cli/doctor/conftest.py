@@ -22,7 +22,7 @@ from consilium.cli.doctor.finding import Finding
 from consilium.cli.doctor.machine import Machine
 from consilium.cli.doctor.peer_probe import PeerProbeResult, call
 from consilium.config.loader import Config
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.node.stores.space import Space
 from consilium.runtime.net.ports import Reservation
 from consilium.testkit.cluster.folder import create_cluster

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from consilium.appkit import contract_digests
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.p2p.mesh import Address, Mesh
 

@@ -15,7 +15,7 @@ from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.network import address, components
 from consilium.cli.doctor.peer_probe import clock_offset_ms
 from consilium.config.loader import write_peers
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.crypto import SigningKey
 from consilium.node.membership.genesis.ceremony import NodeEndpoints

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from structlog.testing import capture_logs
 
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.ledger.errors import Refused
 

@@ -14,7 +14,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from fhir.resources.R4B.auditevent import AuditEvent
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from consilium.config.sections import TelemetrySection
+from consilium.config.sections.process import TelemetrySection
 from consilium.gateway.audit import outbox, syslog, trail
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.syslog import SyslogServer

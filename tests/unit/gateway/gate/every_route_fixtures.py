@@ -8,7 +8,7 @@ from unittest import mock
 from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.appkit import plugins
-from consilium.config.sections import GatewaySection
+from consilium.config.sections.gateway import GatewaySection
 from consilium.gateway.app import server
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.smart.requesters import TokenAskers

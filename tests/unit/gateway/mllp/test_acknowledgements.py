@@ -10,7 +10,7 @@ import re
 import hl7
 import pytest
 
-from consilium.config.sections import Hl7Sender
+from consilium.config.sections.gateway import Hl7Sender
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp.frames import Frame
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consilium.config.sections import Hl7Sender
+from consilium.config.sections.gateway import Hl7Sender
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles

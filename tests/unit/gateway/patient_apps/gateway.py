@@ -18,7 +18,7 @@ from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts import guests
 from consilium.client.operations.records import records
-from consilium.config.sections import GatewaySection, LoginSection
+from consilium.config.sections.gateway import GatewaySection, LoginSection
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.gateway.app import server

@@ -7,7 +7,7 @@ import pytest
 
 from consilium.client.operations.charts import guests
 from consilium.client.operations.records import records
-from consilium.config.sections import LoginSection
+from consilium.config.sections.gateway import LoginSection
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.charts.polling import POLLED_MIN

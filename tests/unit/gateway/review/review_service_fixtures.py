@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from consilium.client.operations.network.history import records_of
-from consilium.config.sections import Hl7Sender
+from consilium.config.sections.gateway import Hl7Sender
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp.frames import Frame

@@ -21,7 +21,7 @@ from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
 
-from consilium.config.sections import LoginSection
+from consilium.config.sections.gateway import LoginSection
 from consilium.config.simulated_clock import reach
 from consilium.database import Database
 from consilium.gateway.applications.roles import StaffRoles

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 
 from consilium.client.wallet import Wallet
-from consilium.config.sections import LoginSection
+from consilium.config.sections.gateway import LoginSection
 from consilium.contracts.people.sessions import SESSIONS, session_digest
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.bulk.wiring import Hospital

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consilium.client.rpc.values import Hex32
-from consilium.config.sections import Peer
+from consilium.config.sections.node import Peer
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import (
     AddValidator,

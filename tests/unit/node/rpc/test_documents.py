@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from consilium.client.operations.network import documents
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.contracts.network.documents import MediaType
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.metrics.registry import Metrics

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.client.rpc import RpcClient
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.rpc import clients, server as rpc
 from consilium.runtime.net import http_listener

@@ -21,7 +21,7 @@ from consilium.client.rpc.streaming import (
     get_envelope,
     put_envelope,
 )
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import Metrics

@@ -10,7 +10,7 @@ from aiohttp.test_utils import RawTestServer
 
 from consilium.config.loader import load_config, write_config
 from consilium.config.outbound import outbound_of
-from consilium.config.sections import OutboundSection
+from consilium.config.sections.process import OutboundSection
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.outbound import Outbound
 from consilium.storage.vault.object_client import BucketAddress, ObjectClient

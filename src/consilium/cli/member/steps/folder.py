@@ -18,7 +18,8 @@ from consilium.config.addresses import ALL_INTERFACES, HOST_RPC_PORT, THIS_MACHI
 from consilium.config.editor import set_values
 from consilium.config.layout import CARD_FILE, CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.config.loader import CONFIG_BYTES_MAX, toml_document, toml_of, variable_of
-from consilium.config.sections import SECTIONS, host_and_port
+from consilium.config.sections import SECTIONS
+from consilium.config.sections.values import host_and_port
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony

@@ -7,7 +7,9 @@ from dataclasses import dataclass
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from consilium.config.sections import Config, Hl7Sender, time_zone_of
+from consilium.config.sections import Config
+from consilium.config.sections.gateway import Hl7Sender
+from consilium.config.sections.values import time_zone_of
 
 
 @dataclass(frozen=True, slots=True)

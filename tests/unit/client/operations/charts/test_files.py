@@ -19,7 +19,7 @@ from consilium.client.operations.charts.decisions import KeptDecisions
 from consilium.client.operations.consent import consent
 from consilium.client.rpc import RpcClient, streaming
 from consilium.client.session import Session
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.contracts.kernel.classes import PSYCHIATRY
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import Metrics

@@ -12,7 +12,7 @@ import pytest
 from consilium.client.crypto.envelope import HeaderFields, envelope_digest, envelope_hasher
 from consilium.client.operations.records import studies
 from consilium.client.session import Session
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.server import RpcServer

@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from consilium.config.sections import Hl7Sender
+from consilium.config.sections.gateway import Hl7Sender
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from tests.unit.ingest.readers.hl7v2.converting import Converted
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, message, segment

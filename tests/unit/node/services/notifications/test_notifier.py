@@ -20,7 +20,7 @@ from consilium.client.rpc.patient_requests import (
     SetEmail,
     ShowSettings,
 )
-from consilium.config.sections import NotificationsSection
+from consilium.config.sections.services import NotificationsSection
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.registry import default_registry
 from consilium.contracts.writing.corrections import Correct

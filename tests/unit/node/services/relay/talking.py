@@ -12,7 +12,7 @@ from consilium.client.operations.identity import carried
 from consilium.client.operations.identity.carried import Carried
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.config.sections import RpcSection
+from consilium.config.sections.node import RpcSection
 from consilium.contracts.registry import CONTRACTS, Registry, operation
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken

@@ -15,7 +15,7 @@ import pytest
 from consilium.client import signaling
 from consilium.client.rpc.signaling_calls import HEAR, RELAYS, SAY, TEXT_BYTES_MAX, SignalingParticipant
 from consilium.client.signaling import Room
-from consilium.config.sections import RoomsSection
+from consilium.config.sections.services import RoomsSection
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.services.signaling import service
