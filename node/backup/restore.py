@@ -25,8 +25,9 @@ from consilium.database import Database, layout, open_database, versions
 from consilium.database.backends import Backend, SqliteBackend
 from consilium.database.journal import journaled_tables
 from consilium.database.keys import KeyStore, owner_secret_of
+from consilium.database.layout import COMMITS_TABLE
 from consilium.database.opening import backends_of
-from consilium.database.schema import COMMITS_TABLE, IDENTITY
+from consilium.database.schema import IDENTITY
 from consilium.ledger.errors import Refused
 from consilium.node.backup import folders, journal, key_store, stores, tables
 from consilium.node.backup.packs import PackReader, Progress

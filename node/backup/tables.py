@@ -19,7 +19,8 @@ from sqlalchemy.engine.interfaces import ReflectedColumn, ReflectedIndex, Reflec
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, catalog
 from consilium.database.journal import journaled_tables, primary_key_of
 from consilium.database.keys import Key
-from consilium.database.schema import COMMITS_TABLE, PATIENT, STORES
+from consilium.database.layout import COMMITS_TABLE
+from consilium.database.schema import PATIENT, STORES
 from consilium.database.store_keys import store_of
 from consilium.database.transaction import STREAM_PAGE_ROWS
 from consilium.ledger.errors import Refused

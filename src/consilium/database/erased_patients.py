@@ -7,7 +7,7 @@ late write therefore either commits first and is deleted, or finds the patient i
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
@@ -15,11 +15,8 @@ from sqlalchemy.sql import visitors
 
 from consilium.database.keys import HASH_BYTES, PatientRef
 from consilium.database.schema import ERASURES, PATIENT, StoreSchema, Unowned
+from consilium.database.transaction_port import DatabaseKeys, TransactionPort, Values
 from consilium.ledger.errors import Refused
-
-if TYPE_CHECKING:
-    from consilium.database.connection import Database
-    from consilium.database.transaction import DatabaseTransaction, Values
 
 ACCOUNT_BYTES: Final = 16
 OWNERS_PER_QUERY: Final = 500
@@ -56,7 +53,7 @@ class _Parameters(NamedTuple):
 _parameters_by_statement: Final[WeakKeyDictionary[sa.UpdateBase, _Parameters]] = WeakKeyDictionary()
 
 
-def add(transaction: DatabaseTransaction, erasure: bytes, patient: bytes, retained: Sequence[str]) -> None:
+def add(transaction: TransactionPort, erasure: bytes, patient: bytes, retained: Sequence[str]) -> None:
     """List a patient. `erasure` is the key of their row in ERASURES, and `retained` names the retained stores."""
     database = transaction.database
     row = {
@@ -67,14 +64,14 @@ def add(transaction: DatabaseTransaction, erasure: bytes, patient: bytes, retain
     transaction.insert_new(OWNERS, row)
 
 
-def add_parents(transaction: DatabaseTransaction, keys: Iterable[bytes]) -> None:
+def add_parents(transaction: TransactionPort, keys: Iterable[bytes]) -> None:
     """List the keys of erased rows, so that no table admits a row that has such a key as its patient."""
     hashes = [_hash(transaction.database, key) for key in keys]
     transaction.insert_new(OWNERS, [{"erasure": owner, "owner": owner, "retained": None} for owner in hashes])
 
 
 def retained_stores(
-    transaction: DatabaseTransaction, owners: Sequence[PatientRef]
+    transaction: TransactionPort, owners: Sequence[PatientRef]
 ) -> dict[PatientRef, frozenset[str]]:
     """Return the erased ones of these owners, each with the stores that all of their erasures have retained."""
     stores_by_owner: dict[PatientRef, frozenset[str]] = {}
@@ -89,23 +86,19 @@ def retained_stores(
     return stores_by_owner
 
 
-def prepare(database: Database) -> None:
-    """Create the list, and add the patients whom an earlier release has erased."""
-    database.prepare(SCHEMA)
-    with database.read() as transaction:
-        is_complete = transaction.execute(_UNLISTED.limit(1)).first() is None
-    if not is_complete:
-        with database.write() as transaction:
-            _add_unlisted(transaction)
+def is_complete(transaction: TransactionPort) -> bool:
+    """Return whether the list has every erased patient. An earlier release did not keep the list."""
+    return transaction.execute(_UNLISTED.limit(1)).first() is None
 
 
 @SCHEMA.after_restore
-def _add_restored(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
-    _add_unlisted(transaction)
+def _add_restored(transaction: TransactionPort, has_journal: bool) -> list[str]:
+    add_unlisted(transaction)
     return []
 
 
-def _add_unlisted(transaction: DatabaseTransaction) -> None:
+def add_unlisted(transaction: TransactionPort) -> None:
+    """List the patients who have only a row in ERASURES."""
     for row in transaction.execute(_UNLISTED).all():
         try:
             entry = transaction.decrypt(row.account)
@@ -118,7 +111,7 @@ def _add_unlisted(transaction: DatabaseTransaction) -> None:
 
 
 def owners_in(
-    transaction: DatabaseTransaction, statement: sa.UpdateBase, values: Values | None
+    transaction: TransactionPort, statement: sa.UpdateBase, values: Values | None
 ) -> Collection[PatientRef]:
     """Return the values that an INSERT or UPDATE statement may write to the patient column."""
     if isinstance(statement, sa.Insert) and statement.select is not None:
@@ -135,7 +128,7 @@ def owners_in(
 
 
 def _selected_owners(
-    transaction: DatabaseTransaction, statement: sa.Insert, source: sa.SelectBase, values: Values | None
+    transaction: TransactionPort, statement: sa.Insert, source: sa.SelectBase, values: Values | None
 ) -> set[PatientRef]:
     """Return the owners that an INSERT would copy from its SELECT."""
     # SQLAlchemy has no public accessor for the names that `from_select` receives.
@@ -167,5 +160,5 @@ def _parameters_of(statement: sa.UpdateBase) -> _Parameters:
     return _Parameters(frozenset(names), frozenset(literals))
 
 
-def _hash(database: Database, owner: bytes) -> bytes:
+def _hash(database: DatabaseKeys, owner: bytes) -> bytes:
     return database.lookup("erased owner", owner)

@@ -18,7 +18,7 @@ from consilium.database.schema import StoreSchema, Unowned
 from consilium.runtime.retry import Retry
 
 if TYPE_CHECKING:
-    from consilium.database.connection import Database
+    from consilium.database.database_port import DatabasePort
     from consilium.database.transaction import DatabaseTransaction
 
 SCHEMA: Final = StoreSchema("journal")
@@ -50,7 +50,7 @@ SHIPPED_TIMEOUT_S: Final = 5.0
 _EVENTS: Final = ("insert", "update", "delete")
 
 
-async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIMEOUT_S) -> bool:
+async def wait_until_shipped(database: DatabasePort, timeout_s: float = SHIPPED_TIMEOUT_S) -> bool:
     """Wait until the backup target has every change committed so far, and return False if that takes too long.
 
     Call it before acknowledging a change that a restore must never undo. Without backups, it returns True immediately.
@@ -67,7 +67,7 @@ async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIME
     return False
 
 
-def _pending_round(database: Database) -> int | None:
+def _pending_round(database: DatabasePort) -> int | None:
     """Return how many times the node has finished shipping all changes to the backup target, or None if no change is
     waiting to be shipped.
     """

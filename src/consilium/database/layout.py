@@ -6,6 +6,9 @@ from typing import Final
 
 from consilium.config.loader import Config
 
+COMMITS_TABLE: Final = "database_commits"
+"""The table in which writers on PostgreSQL note their commits. It belongs to no store, and no backup has it."""
+
 FOLDER: Final = "database"
 """The folder of the SQLite files, in the node's folder."""
 DATA_FILE: Final = "institution.sqlite"

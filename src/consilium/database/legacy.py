@@ -28,7 +28,7 @@ from consilium.runtime.files import exclusive_folder_lock, sync_folder, write_at
 
 if TYPE_CHECKING:
     from consilium.config.loader import Config
-    from consilium.database.connection import Database
+    from consilium.database.database_port import DatabasePort
     from consilium.database.transaction import DatabaseTransaction
 
 PATHS_PER_TRANSACTION: Final = 256
@@ -53,7 +53,7 @@ def read_sqlite(path: Path, version_max: int = 0) -> Iterator[sqlite3.Connection
         yield connection
 
 
-def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] | None) -> int:
+def import_files(database: DatabasePort, schema: StoreSchema, paths: Iterable[Path] | None) -> int:
     """Import and destroy those of a store's files that exist, and return their number.
 
     Raises:
@@ -95,7 +95,7 @@ def waiting_files(config: Config, schemas: Iterable[StoreSchema]) -> Iterator[Pa
             )
 
 
-def _request_erasures(database: Database) -> None:
+def _request_erasures(database: DatabasePort) -> None:
     """Ask the node to apply the ledger's erasures again, because the files can hold patients whom it has erased."""
     if database.config is not None and database.config.data_dir.is_dir():
         write_atomically(database.config.data_dir / RESTORED_FILE, b"")
@@ -147,7 +147,7 @@ def _mark_imported(transaction: DatabaseTransaction, path: Path) -> bool:
     return bool(transaction.insert_new(IMPORTED_FILES, row))
 
 
-def _unmark_destroyed(database: Database) -> None:
+def _unmark_destroyed(database: DatabasePort) -> None:
     """Remove the marks of destroyed paths, so that a new file at such a path is imported."""
     with database.read() as transaction:
         rows = transaction.execute(_MARKS).all()

@@ -109,7 +109,7 @@ def _open(
                 files.write_atomically(id_file, f"{key_store.database_id}\n".encode())
         database = Database(main_store, key_store, folder, config, wallet)
         database.prepare(CORE)
-        erased_patients.prepare(database)
+        _prepare_erased_patients(database)
         on_failure.pop_all()
     return database
 
@@ -146,3 +146,13 @@ def _disk_errors(folder: Path) -> Iterator[None]:
         raise disk_errors.refusal_of(error, folder) or Refused(
             "database.unreachable", f"{error.filename or folder}: {error.strerror}"
         ) from None
+
+
+def _prepare_erased_patients(database: Database) -> None:
+    """Create the list of erased patients, and add those whom an earlier release has erased."""
+    database.prepare(erased_patients.SCHEMA)
+    with database.read() as transaction:
+        is_complete = erased_patients.is_complete(transaction)
+    if not is_complete:
+        with database.write() as transaction:
+            erased_patients.add_unlisted(transaction)

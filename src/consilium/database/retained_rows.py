@@ -19,10 +19,10 @@ from consilium.database.store_keys import reencrypt, store_of
 from consilium.database.transaction import STREAM_PAGE_ROWS, DatabaseTransaction
 
 if TYPE_CHECKING:
-    from consilium.database.connection import Database
+    from consilium.database.database_port import DatabasePort
 
 
-def move_all(database: Database, schemas: Sequence[StoreSchema], progress: Callable[[int], None]) -> None:
+def move_all(database: DatabasePort, schemas: Sequence[StoreSchema], progress: Callable[[int], None]) -> None:
     """Move every retainable row to its store key, with one short transaction for each page of rows.
 
     It leaves rows that have been moved unchanged, and does nothing once a backup has confirmed the store keys.
@@ -72,7 +72,7 @@ def keys_to_keep(
 
 
 def destroy_postponed(
-    database: Database, schemas: Sequence[StoreSchema], patients: Iterable[PatientRef]
+    database: DatabasePort, schemas: Sequence[StoreSchema], patients: Iterable[PatientRef]
 ) -> None:
     """Destroy the patients' own keys, after a backup has saved their retained rows under their store keys."""
     tables = [
@@ -99,7 +99,7 @@ def has_rows(transaction: DatabaseTransaction, patient: PatientRef, schemas: Ite
     )
 
 
-def _has_backups(database: Database) -> bool:
+def _has_backups(database: DatabasePort) -> bool:
     """Return whether backups are set up. The operator may have done that after this process read its configuration."""
     config = database.config
     return config is not None and bool(config.backup.target or read_status(config.data_dir).newest)

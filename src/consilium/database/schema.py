@@ -22,8 +22,6 @@ PATIENT: Final = "patient"
 """The name of the column that assigns a row to a patient."""
 NAME_CHARS_MAX: Final = 63
 """PostgreSQL's limit for the name of a table."""
-COMMITS_TABLE: Final = "database_commits"
-"""The table in which writers on PostgreSQL note their commits. It belongs to no store, and no backup has it."""
 
 _JOURNAL_KEY_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Date, sa.Uuid)
 

@@ -8,17 +8,15 @@ the patient's own key, although a retention rule keeps the claim.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
 from sqlalchemy.sql import visitors
 
 from consilium.database.keys import Key, PatientRef, is_ciphertext, key_id_of
+from consilium.database.transaction_port import TransactionPort, Values
 from consilium.ledger.errors import Refused
-
-if TYPE_CHECKING:
-    from consilium.database.transaction import DatabaseTransaction, Values
 
 
 class _Parameters(NamedTuple):
@@ -38,7 +36,7 @@ def store_of(table: sa.Table) -> str | None:
 
 
 def with_store_keys(
-    transaction: DatabaseTransaction, store: str, statement: sa.UpdateBase, values: Values | None
+    transaction: TransactionPort, store: str, statement: sa.UpdateBase, values: Values | None
 ) -> tuple[sa.UpdateBase, Values | None]:
     """Return an INSERT or UPDATE statement and its values, with each written ciphertext under the store's key."""
     if (parameters := _parameters_by_statement.get(statement)) is None:
@@ -63,7 +61,7 @@ def with_store_keys(
     return statement, new_rows[0] if isinstance(values, Mapping) else new_rows or values
 
 
-def reencrypt(transaction: DatabaseTransaction, store: str, values: Iterable[object]) -> dict[bytes, bytes]:
+def reencrypt(transaction: TransactionPort, store: str, values: Iterable[object]) -> dict[bytes, bytes]:
     """Return a ciphertext under the store's key for each value that another key of the same patient encrypts."""
     keys = transaction.database.keys
     moves: dict[bytes, tuple[Key, PatientRef]] = {}

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 import sqlalchemy as sa
@@ -17,6 +17,7 @@ from consilium.database import direct, erased_patients
 from consilium.database.keys import HASH_BYTES, KEY_ID_BYTES, Key, PatientRef, key_id_of, patient_of
 from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
 from consilium.database.store_keys import store_of, with_store_keys
+from consilium.database.transaction_port import Values
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
@@ -28,7 +29,6 @@ CACHED_KEYS_MAX: Final = 4_096
 CACHED_INSERTS_MAX: Final = 1_024
 STREAM_PAGE_ROWS: Final = 500
 
-Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
 _T = TypeVar("_T")
 _COUNTER: Final = sa.select(COUNTERS.c.value).where(COUNTERS.c.name == sa.bindparam("name"))
 

@@ -13,12 +13,12 @@ from consilium.database.schema import STORES, StoreSchema
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
-    from consilium.database.connection import Database
+    from consilium.database.database_port import DatabasePort
 
 _STORE: Final = STORES.select().where(STORES.c.name == sa.bindparam("name"))
 
 
-def upgrade(database: Database, schema: StoreSchema) -> None:
+def upgrade(database: DatabasePort, schema: StoreSchema) -> None:
     """Bring a store to this program's version.
 
     Raises:

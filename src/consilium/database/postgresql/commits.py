@@ -18,9 +18,9 @@ import psycopg
 import sqlalchemy as sa
 import structlog
 
+from consilium.database.layout import COMMITS_TABLE
 from consilium.database.postgresql import causes
 from consilium.database.postgresql.connections import Connector, ServerSession, driver_of
-from consilium.database.schema import COMMITS_TABLE
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s
 
