@@ -1,5 +1,11 @@
 // What the build finds (applications.mjs), in the order of names.
 declare module "consilium:applications" {
-  const applications: { name: string; areas: import("./areas.js").Brought }[];
+  /** What an application's `index.js` exports: its areas, its hooks, and its part in rewards (`parts/earning.js`). */
+  type Contributions = import("./areas.js").Areas & import("./parts/hooks.ts").HookLoaders & {
+    rewards?: string;
+    earning?: () => Promise<{ earningKey: (given: string | Uint8Array) => unknown }>;
+    chart?: () => Promise<import("./chart/extensions.ts").ChartModule>;
+  };
+  const applications: { name: string; areas: Contributions }[];
   export default applications;
 }

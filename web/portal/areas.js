@@ -6,10 +6,6 @@
 // A page is an element, loaded when somebody first goes there. Its words begin with its name: "<name>.nav" in the
 // navigation, "<name>.title" and "<name>.lead" above it.
 
-import applications from "consilium:applications";
-import { Refused } from "../client/refused.js";
-import { addTexts } from "./parts/language.js";
-
 /**
  * @typedef {"patient" | "staff" | "everybody"} Who
  * @typedef {{name: string, element: string, load: () => Promise<unknown>, isOwn?: boolean, isHidden?: boolean, isOffline?: boolean,
@@ -25,54 +21,6 @@ import { addTexts } from "./parts/language.js";
  *   (`texts/`), or come with the pages themselves
  * @typedef {Partial<Record<Who, () => Promise<Area>>>} Areas
  */
-
-/**
- * What an application's `index.js` has: its areas, and what it has to do with rewards (`parts/earning.js`).
- * @typedef {Areas & import("./parts/hooks.ts").HookLoaders & {rewards?: string, earning?: () => Promise<{earningKey: (given: string | Uint8Array) => any}>,
- *   chart?: () => Promise<import("./chart/extensions.ts").ChartModule>}} Brought
- */
-
-/** @type {Areas} */
-const OWN = {
-  patient: () => import("./patient/index.ts"),
-  staff: () => import("./work/index.js"),
-  everybody: () => import("./oversight/index.js"),
-};
-
-/** An emergency is signed on a phone, without a login. @type {Areas} */
-const EMERGENCY = { everybody: () => import("./emergency/index.js") };
-
-/**
- * The pages for somebody, with their words at hand. Without a session those of all applications: nobody says yet which run.
- * @param {Who} who @param {import("../client/session.js").Session | null} [session]
- * @param {import("./shift/shift.js").Shift} [shift] @returns {Promise<Listed[]>}
- */
-export async function pagesFor(who, session = null, shift = undefined) {
-  const bringing = applications.filter(({ areas }) => areas[who]);
-  const runs = session && bringing.length ? await running(session) : null;
-  const own = [OWN, EMERGENCY].flatMap((one) => (one[who] ? [pagesOf(one[who], session, shift)] : []));
-  const theirs = bringing.filter(({ name }) => !runs || runs.has(name)).map(async ({ name, areas }) => {
-    try {
-      const pages = await pagesOf(areas[who], session, shift);
-      return pages.map((page) => ({ ...(who === "patient" && { group: "services" }), application: name, ...page }));
-    } catch (error) {
-      if (error instanceof Refused) throw error;
-      console.error(`the pages of the application ${name}:`, error); // nobody is kept from the others by one that is broken
-      return [];
-    }
-  });
-  // An application's page replaces the portal's page of the same name, and keeps its position.
-  const pages = [...new Map((await Promise.all([...own, ...theirs])).flat().map((page) => [page.name, page])).values()];
-  return who === "patient" ? (await import("./patient/index.ts")).arrange(pages) : pages;
-}
-
-/** @param {() => Promise<Area>} area @param {import("../client/session.js").Session | null} session @param {import("./shift/shift.js").Shift} [shift] */
-async function pagesOf(area, session, shift) {
-  const { pages, texts } = await area();
-  if (texts) addTexts(texts);
-  const areFor = await Promise.all(pages.map(({ isFor }) => !isFor || !session || isFor(session, shift)));
-  return pages.filter((_, i) => areFor[i]);
-}
 
 /** Which rules the network runs now, by name. @param {import("../client/session.js").Session} session @returns {Promise<Set<string>>} */
 export async function running(session) {

@@ -34,7 +34,7 @@ export async function bundlesFor(options, workers) {
   };
 
   const areas = { everybody: [], patient: [], staff: [], overview: [] };
-  for (const module of ["areas.js", ...inputs["applications:consilium:applications"].imports.map(({ path }) => path)]) {
+  for (const module of ["area-pages.ts", ...inputs["applications:consilium:applications"].imports.map(({ path }) => path)]) {
     for (const [, reader, specifier] of (await readFile(pathOf(module), "utf8")).matchAll(AREA)) {
       const area = targetOf(module, specifier);
       if (area) areas[reader].push(area);

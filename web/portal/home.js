@@ -54,7 +54,7 @@ export class Home {
 
   /**
    * Keep a wallet that was just made, or opened from a file or words.
-   * @param {Wallet} wallet @param {import("./account/protect.ts").Protection} protection a passphrase or a new passkey
+   * @param {Wallet} wallet @param {import("./account/protection.ts").Protection} protection a passphrase or a new passkey
    * @param {{chainId: string, network: string, genesis: string}} network
    */
   static async made(wallet, protection, { chainId, network, genesis }) {

@@ -6,9 +6,8 @@ import { PASSPHRASE_CHARS_MIN } from "../home.js";
 import { Part } from "../parts/part.js";
 import "../parts/refusal.js";
 import { arePossible, make, PrfUnsupported } from "../passkeys.js";
+import type { Protection } from "./protection.ts";
 import { t } from "./texts.ts";
-
-export type Protection = string | Awaited<ReturnType<typeof make>>;
 
 export interface ProtectOptions {
   owner: { identity: string; label: string };

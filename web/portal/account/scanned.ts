@@ -12,7 +12,8 @@ import { Part } from "../parts/part.js";
 import "../parts/refusal.js";
 import { spokenNumber } from "./host.ts";
 import { type Acceptance, acceptOffer, type AccountOffer, type DeviceOffer } from "./offers.ts";
-import { protect, type Protection } from "./protect.ts";
+import { protect } from "./protect.ts";
+import type { Protection } from "./protection.ts";
 import { t } from "./texts.ts";
 
 const FROM_HOME = /^(?:invitation-|login-|(?:login|confirm)$)/;

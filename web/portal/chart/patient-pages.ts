@@ -6,6 +6,7 @@ import type { Session } from "../../client/session.js";
 import { isTracked } from "../../clinical/care-plans.ts";
 import type { Home } from "../home.js";
 import { refreshSummaries } from "../offline/summary.ts";
+import type { Prescriptions } from "../parts/hooks.ts";
 import { about, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { learnPersonName } from "../parts/people.ts";
@@ -14,7 +15,7 @@ import { SourceController } from "../records/controller.ts";
 import type { ChartSource } from "../records/source.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import type { PortalChart } from "./context.ts";
-import { loadPrescriptions, type Prescriptions } from "./prescriptions.ts";
+import { loadPrescriptions } from "./prescriptions.ts";
 import type { Tab } from "./sections.ts";
 import { OWN_PAGES, TABS } from "./view.ts";
 

@@ -3,14 +3,7 @@
 import type { Session } from "../../client/session.js";
 import { running } from "../areas.js";
 import type { PersonStorage } from "../home.js";
-import { hookLoaders } from "../parts/hooks.ts";
-import type { PortalRecord } from "./context.ts";
-
-export interface Prescriptions {
-  records: PortalRecord[];
-  /** Renders the prescriptions whose content could not be loaded. */
-  unavailable(): unknown;
-}
+import { hookLoaders, type Prescriptions } from "../parts/hooks.ts";
 
 /** Loads the prescriptions of the person whom `home` is about, from every application that the network runs. */
 export async function loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions> {

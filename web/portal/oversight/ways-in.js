@@ -1,7 +1,7 @@
 // On the first page: a quiet line that leads to the pages for everybody.
 
 import { html, nothing } from "lit";
-import { pagesFor } from "../areas.js";
+import { pagesFor } from "../area-pages.ts";
 import { t } from "../parts/language.js";
 import { nodeAddress } from "../parts/node.js";
 import { Part } from "../parts/part.js";

@@ -5,7 +5,7 @@
 import applications from "consilium:applications";
 import type { Session } from "../../client/session.js";
 import { running } from "../areas.js";
-import type { Prescriptions } from "../chart/prescriptions.ts";
+import type { PortalRecord } from "../chart/context.ts";
 import type { Home, PersonStorage } from "../home.js";
 import type { Shift } from "../shift/shift.js";
 import type { Tone } from "./tag.ts";
@@ -107,6 +107,12 @@ export interface VideoCall {
   /** Opens the signaling channel when the user joins. */
   enter(): Promise<{ room: { say(text: string): Promise<unknown>; hear(): Promise<string[]> }; relays: RTCConfiguration }>;
   otherName: string;
+}
+
+export interface Prescriptions {
+  records: PortalRecord[];
+  /** Renders the prescriptions whose content could not be loaded. */
+  unavailable(): unknown;
 }
 
 export interface Hooks {

@@ -1,6 +1,7 @@
 // The pages of a staff member, in the order of the menu. The first one opens after the login.
 
-import { type Listed, pagesFor } from "../areas.js";
+import { pagesFor } from "../area-pages.ts";
+import type { Listed } from "../areas.js";
 import { isLicensed, treatsPatients } from "../parts/permissions.ts";
 import type { Shift } from "./shift.js";
 

@@ -1,4 +1,4 @@
-// Supplies the patient's prescriptions to the portal's medication list (web/portal/chart/prescriptions.ts).
+// Supplies the patient's prescriptions to the portal's medication list (web/portal/parts/hooks.ts).
 
 import { html, nothing } from "lit";
 import { Refused, isAway } from "consilium-web/client/refused.js";
