@@ -20,7 +20,7 @@ from consilium.applications.claims.database.store import BOOK_FILE, ClaimsDataba
 from consilium.applications.claims.errors import BAD_CODE
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.model.documents import ResponseDocument
 from consilium.applications.claims.workflows import billing, duplicates
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
@@ -88,7 +88,7 @@ class ClaimsContext:
         view = await self.billing.view(status.claim)
         return (await client.appeal_of(self.session, view, status.claim.id)).reason
 
-    async def plan_decision(self, status: ClaimStatus) -> Reply | None:
+    async def plan_decision(self, status: ClaimStatus) -> ResponseDocument | None:
         """Return the plan's adjudication of a claim that awaits this payer, or None if there is none."""
         if not status.waits or status.claim.payer != self.session.identity:
             return None

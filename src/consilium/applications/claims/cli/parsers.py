@@ -23,12 +23,12 @@ from consilium.applications.claims.model.adjudication import Plan, listed_price
 from consilium.applications.claims.model.code_patterns import place_name, systems_naming
 from consilium.applications.claims.model.documents import (
     WORD_CHARS_MAX,
-    Bill,
-    Cover,
+    ClaimDocument,
+    CoverageDocument,
     Decided,
     Line,
     Names,
-    Reply,
+    ResponseDocument,
 )
 from consilium.applications.claims.model.prior_payments import PriorPayment, prior_payments
 from consilium.applications.claims.workflows.eligibility import Question, read_questions
@@ -88,7 +88,7 @@ def document_name(title: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", title.casefold()).strip("-")[:NAME_CHARS_MAX] or "plan"
 
 
-def person_in(cover: Cover) -> bytes | None:
+def person_in(cover: CoverageDocument) -> bytes | None:
     """Return the patient's network id from a coverage, or None if the coverage has none."""
     person_ids = [
         identifier.rpartition("|")[2] for identifier in cover.patient if identifier.startswith(f"{PERSON}|")
@@ -98,7 +98,7 @@ def person_in(cover: Cover) -> bytes | None:
 
 def coverage(
     payer: bytes, patient_id: bytes, patient_name: str, first_day: date | None, last_day: date | None
-) -> Cover:
+) -> CoverageDocument:
     """Build the Coverage for a patient. Its identifier is derived from the payer and the patient."""
     resource = {
         "resourceType": "Coverage",
@@ -122,7 +122,7 @@ def claim(
     use: Use = "claim",
     number: str | None = None,
     authorisation: str | None = None,
-) -> Bill:
+) -> ClaimDocument:
     """Build a claim or a prior authorisation request for one service.
 
     Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
@@ -186,7 +186,7 @@ def question(
 
 def next_payer_claim(
     previous_claim: KnownClaim, cover: KnownCover, today: date, number: str | None = None
-) -> Bill:
+) -> ClaimDocument:
     """Build the claim to the patient's next payer for the same services. It refers to the earlier payers' responses.
 
     Raises Refused `claims.nothing_asked`.
@@ -216,13 +216,13 @@ def next_payer_claim(
     )
 
 
-def reply(claim: KnownClaim, denial_reason: str | None, today: date) -> Reply:
+def reply(claim: KnownClaim, denial_reason: str | None, today: date) -> ResponseDocument:
     """Build a response that approves all that previous payers have left, or that denies for `denial_reason`."""
     bill = claim.text.bill
     payments_by_line = prior_payments(bill, earlier_replies(claim.text))
     lines = tuple(_decide_line(line, payments_by_line[line.number], denial_reason) for line in bill.lines)
     total_paid = sum(decided_line.paid or 0 for decided_line in lines)
-    return Reply(
+    return ResponseDocument(
         document=b"",
         names=(),
         claim=bill.names,
@@ -257,7 +257,9 @@ def _decide_line(line: Line, prior_payment: PriorPayment, denial_reason: str | N
     return Decided(number=line.number, submitted=line.net, allowed=price, paid=unpaid_amount, patient_pays=0)
 
 
-def _build_bill(claim_fields: Json, cover: KnownCover, insurance: Sequence[Json], number: str) -> Bill:
+def _build_bill(
+    claim_fields: Json, cover: KnownCover, insurance: Sequence[Json], number: str
+) -> ClaimDocument:
     coverage_document = cover.text.cover
     resource = {
         **claim_fields,

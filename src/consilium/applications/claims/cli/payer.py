@@ -40,7 +40,7 @@ from consilium.applications.claims.formats.fhir_resource import Resource
 from consilium.applications.claims.formats.fhir_responses import reply_of
 from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model import plan_review
-from consilium.applications.claims.model.documents import Cover, Remittance, Reply
+from consilium.applications.claims.model.documents import CoverageDocument, Remittance, ResponseDocument
 from consilium.applications.claims.model.plan_terms import read as read_plan
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.model.totals import formatted_amounts
@@ -233,7 +233,7 @@ async def cover(
     async with open_claims(session, chosen, book) as claims_context:
         issued_cards: list[IssuedCard] = []
 
-        async def cover_patient(coverage: Cover) -> ItemOutcome:
+        async def cover_patient(coverage: CoverageDocument) -> ItemOutcome:
             require_own_coverage(coverage, session.identity, payor)
             issued_card = await issue_card(claims_context, coverage, patient, digest)
             issued_cards.append(issued_card)
@@ -261,7 +261,10 @@ async def cover(
 
 
 async def issue_card(
-    claims_context: ClaimsContext, coverage: Cover, patient: bytes | None, plan_digest: bytes | None
+    claims_context: ClaimsContext,
+    coverage: CoverageDocument,
+    patient: bytes | None,
+    plan_digest: bytes | None,
 ) -> IssuedCard:
     """Create or update one coverage, keeping values that are not given.
 
@@ -296,7 +299,7 @@ async def _cover_from_options(
     patient_name: str | None,
     first_day: date | None,
     last_day: date | None,
-) -> Cover:
+) -> CoverageDocument:
     """Build a coverage from command-line options, using the stored values as defaults."""
     if patient is None:
         raise Refused("cli.bad_value", "give a file, or at least --patient")
@@ -411,15 +414,15 @@ def _check_reason(reason: str | None, *, is_allowed: bool) -> str:
     return "" if reason is None else review_reason(reason)
 
 
-def parse_response(resource: Resource) -> tuple[Reply, Resource]:
+def parse_response(resource: Resource) -> tuple[ResponseDocument, Resource]:
     """Parse a response, and keep its resource in case it must be read again in the claim's currency."""
     resource.may_omit_currency = True
     return reply_of(resource), resource
 
 
 async def match_claim(
-    claims_context: ClaimsContext, response: tuple[Reply, Resource]
-) -> tuple[Reply, KnownClaim]:
+    claims_context: ClaimsContext, response: tuple[ResponseDocument, Resource]
+) -> tuple[ResponseDocument, KnownClaim]:
     """Find the claim of a parsed response. If the response states no currency, read it in that of the claim."""
     reply, resource = response
     claim = await claims_context.paying.find_claim(reply.claim, reply.patient)
@@ -431,13 +434,13 @@ async def match_claim(
 
 
 async def _answer_document(
-    claims_context: ClaimsContext, reason: str, response: tuple[Reply, Resource]
+    claims_context: ClaimsContext, reason: str, response: tuple[ResponseDocument, Resource]
 ) -> ItemOutcome:
     return await _submit_reply(claims_context, *await match_claim(claims_context, response), reason)
 
 
 async def _submit_reply(
-    claims_context: ClaimsContext, reply: Reply, claim: KnownClaim, reason: str
+    claims_context: ClaimsContext, reply: ResponseDocument, claim: KnownClaim, reason: str
 ) -> ItemOutcome:
     answered_claim = await claims_context.paying.answer(reply, claim, reason=reason)
     (state,) = await claims_context.session.states(CLAIMS, [answered_claim.id])

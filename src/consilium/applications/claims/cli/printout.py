@@ -13,7 +13,7 @@ from consilium.appkit import Answer, qr
 from consilium.applications.claims.cli.tables import Json, WrappedSentence
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.cards import LINK, Card
-from consilium.applications.claims.model.documents import Cover
+from consilium.applications.claims.model.documents import CoverageDocument
 from consilium.applications.claims.model.explanations import day_in_words
 from consilium.client import SECRET_MODE, write_new
 
@@ -48,7 +48,7 @@ class IssuedCard(NamedTuple):
     """A member card with its coverage and patient. `payer` is the payer's display name."""
 
     card: Card
-    cover: Cover
+    cover: CoverageDocument
     person: bytes
     payer: str
 

@@ -35,7 +35,7 @@ from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.adjudication import covers
-from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Bill, Names
+from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, ClaimDocument, Names
 from consilium.applications.claims.model.explanations import day_in_words
 from consilium.applications.claims.workflows import confirmations, eligibility
 from consilium.applications.claims.workflows.billing import used_on
@@ -221,7 +221,7 @@ async def eligible(
     return tables.eligible(estimate)
 
 
-async def _find_cover(claims_context: ClaimsContext, bill: Bill) -> KnownCover | None:
+async def _find_cover(claims_context: ClaimsContext, bill: ClaimDocument) -> KnownCover | None:
     """Return the latest version of the coverage that a document refers to, or None if it is unknown."""
     related = await claims_context.book.related_records(bill, claims_context.session.identity)
     if not related.covers:
@@ -338,7 +338,7 @@ async def submit(
                     f"{what} has {len(parts.all)} claims, but --card and --slip apply to only one",
                 )
 
-            async def submit_bill(bill: Bill) -> ItemOutcome:
+            async def submit_bill(bill: ClaimDocument) -> ItemOutcome:
                 if card_code is not None:
                     await _register_card(claims_context, card_code, called_in(bill))
                 return await _submit_claim(claims_context, bill, confirmation)
@@ -361,7 +361,7 @@ async def submit(
 
 async def _claim_from_options(
     claims_context: ClaimsContext, known_cover: KnownCover, options: ClaimOptions
-) -> Bill:
+) -> ClaimDocument:
     """Build a claim for one service from the options.
 
     Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
@@ -382,7 +382,7 @@ async def _claim_from_options(
 
 
 async def _submit_claim(
-    claims_context: ClaimsContext, bill: Bill, confirmation: ConfirmationFile | None
+    claims_context: ClaimsContext, bill: ClaimDocument, confirmation: ConfirmationFile | None
 ) -> ItemOutcome:
     """Submit one claim. A claim that is marked as cancelled voids the claim that was submitted earlier."""
     if bill.cancelled:

@@ -17,7 +17,7 @@ from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import day_of, patient_pays
 from consilium.applications.claims.model.cost_sharing import CostShares, shares_of
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, Line, ResponseDocument
 from consilium.applications.claims.model.reasons import (
     NO_PLACE,
     OUTSIDE_PAYER,
@@ -156,7 +156,7 @@ def claim_answer(
     status: ClaimStatus,
     time_ms: int,
     appeal_reason: str | None,
-    plan_reply: Reply | None,
+    plan_reply: ResponseDocument | None,
     similar_claims: Sequence[KnownClaim] = (),
 ) -> Answer:
     """Format a claim in full. A payer also sees the plan's adjudication of an undecided claim."""
@@ -253,7 +253,7 @@ def _suggested_command(status: ClaimStatus, plan_summary: str) -> str:
     return f"`{command} --by-plan{' --reviewed' if is_held else ''}`"
 
 
-def _plan_summary(reply: Reply) -> str:
+def _plan_summary(reply: ResponseDocument) -> str:
     """Summarise the plan's adjudication: outcome, amount and reasons."""
     codes = (*reply.reasons, *(reason for line in reply.lines for reason in line.reasons))
     explanation = " ".join(dict.fromkeys(map(explanations.explained, codes)))
@@ -265,7 +265,7 @@ def _plan_summary(reply: Reply) -> str:
     return f"{reply.outcome}{amount_text}{f' ({explanation})' if explanation else ''}"
 
 
-def _line_json(bill: Bill, line: Line, decision: Decided | None) -> Json:
+def _line_json(bill: ClaimDocument, line: Line, decision: Decided | None) -> Json:
     day, shares = day_of(bill, line), None if decision is None else shares_of(decision)
     amounts = {
         "billed": line.net,

@@ -34,7 +34,7 @@ from consilium.applications.claims.database.values import (
     Side as Side,
 )
 from consilium.applications.claims.errors import BOOK_UNUSABLE, UNKNOWN_CARD
-from consilium.applications.claims.model.documents import Bill, Names, is_replaced
+from consilium.applications.claims.model.documents import ClaimDocument, Names, is_replaced
 from consilium.applications.claims.model.outbox import Unfinished
 from consilium.client import Outcome
 from consilium.ledger.api import Refused, refused_by_others
@@ -225,7 +225,7 @@ class ClaimsDatabase:
         """Return the claims on all coverages of the patient whom a coverage names, oldest first."""
         return await self._read(lambda tables: tables.of_same_patient(card_code))
 
-    async def related_records(self, bill: Bill, provider: bytes) -> RelatedRecords:
+    async def related_records(self, bill: ClaimDocument, provider: bytes) -> RelatedRecords:
         """Return the stored claims and coverages that relate to a claim that the provider is about to submit."""
         coverage = next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
         return await self._read(

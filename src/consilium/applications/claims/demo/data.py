@@ -21,7 +21,7 @@ from consilium.applications.claims.formats.fhir import read_covers
 from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Cover
+from consilium.applications.claims.model.documents import CoverageDocument
 from consilium.applications.claims.model.drafts import Code, Visit
 from consilium.applications.claims.model.unattended import UnattendedSettings
 from consilium.applications.claims.routes.desk.claim_form import ClaimForm, FormLine, Header, bill_of
@@ -201,7 +201,7 @@ def _address(street: str) -> dict[str, str]:
     }
 
 
-def _coverage(payer: bytes, patient: DemoPatient, index: int, today: date) -> Cover:
+def _coverage(payer: bytes, patient: DemoPatient, index: int, today: date) -> CoverageDocument:
     number = f"OH{730_114_200 + 1_373 * index}"
     person = {"system": parsers.PERSON, "value": patient.account.hex()}
     coverage = {

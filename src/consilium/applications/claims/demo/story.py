@@ -16,7 +16,7 @@ from consilium.applications.claims.cli.context import ClaimsContext, synchronise
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.model import explanations, plans
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 from consilium.applications.claims.model.totals import in_words
 from consilium.applications.claims.workflows import patient_claims
 from consilium.client import Session, published_documents as documents
@@ -96,7 +96,7 @@ async def _cover(payer: Party, patient_id: bytes, today: date) -> Card:
     return await (await payer.sync_context()).paying.cover(coverage, patient_id, plan_digest)
 
 
-async def _bill(clinic: Party, card: Card, today: date) -> Bill:
+async def _bill(clinic: Party, card: Card, today: date) -> ClaimDocument:
     """Build a claim for a visit today by the card's holder."""
     billing = (await clinic.sync_context()).billing
     known_cover = await billing.register_card(card.shown)
@@ -105,7 +105,7 @@ async def _bill(clinic: Party, card: Card, today: date) -> Bill:
     return parsers.claim(clinic.session.identity, known_cover, plan, service, today=today)
 
 
-async def _send(clinic: Party, bill: Bill) -> KnownClaim:
+async def _send(clinic: Party, bill: ClaimDocument) -> KnownClaim:
     return await (await clinic.sync_context()).billing.submit(bill)
 
 

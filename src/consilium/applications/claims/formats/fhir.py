@@ -16,20 +16,20 @@ from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_coverages import cover_of
 from consilium.applications.claims.formats.fhir_resource import Source
 from consilium.applications.claims.formats.fhir_responses import reply_of
-from consilium.applications.claims.model.documents import Bill, Cover, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument, ResponseDocument
 
 
-def read_covers(raw: bytes) -> list[Cover]:
+def read_covers(raw: bytes) -> list[CoverageDocument]:
     """Parse every Coverage in a file."""
     return [resource.read(cover_of) for resource in Source(raw).resources("Coverage")]
 
 
-def read_bills(raw: bytes) -> list[Bill]:
+def read_bills(raw: bytes) -> list[ClaimDocument]:
     """Parse every Claim in a file. A predetermination is treated as a prior authorisation request."""
     return [resource.read(bill_of) for resource in Source(raw).resources("Claim")]
 
 
-def read_replies(raw: bytes) -> list[Reply]:
+def read_replies(raw: bytes) -> list[ResponseDocument]:
     """Parse every ClaimResponse and ExplanationOfBenefit in a file."""
     return [
         resource.read(reply_of) for resource in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")

@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Final
 
 from consilium.applications.claims.model.cost_sharing import shares_of
-from consilium.applications.claims.model.documents import Decided, Names, Reply
+from consilium.applications.claims.model.documents import Decided, Names, ResponseDocument
 from consilium.applications.claims.model.reasons import REASONS, SYSTEM
 from consilium.formats import Json, builders, coded, concept, money
 
@@ -92,7 +92,7 @@ def verdict(reasons: Names, *, denied: bool) -> Iterator[Json]:
         yield {"category": category}
 
 
-def totals(reply: Reply) -> list[Json]:
+def totals(reply: ResponseDocument) -> list[Json]:
     """Build a response's totals. The patient's share is included only if every line states it."""
     patient_shares = [line.patient_pays for line in reply.lines]
     amounts: dict[str, int | None] = {name: getattr(reply, name) for name in ("submitted", "allowed", "paid")}
@@ -112,12 +112,12 @@ def _amount_entries(units_by_name: Mapping[str, int | None], currency: str) -> l
     ]
 
 
-def overall(reply: Reply) -> Iterator[Json]:
+def overall(reply: ResponseDocument) -> Iterator[Json]:
     """Yield the FHIR adjudication entries for the reasons that apply to the whole claim instead of one line."""
     yield from verdict(reply.reasons, denied=reply.outcome == "denied" and not reply.lines)
 
 
-def added_items(reply: Reply) -> list[Json]:
+def added_items(reply: ResponseDocument) -> list[Json]:
     """Build the `addItem` entries for lines that the payer added."""
     return [
         {
@@ -129,7 +129,7 @@ def added_items(reply: Reply) -> list[Json]:
     ]
 
 
-def payment(reply: Reply) -> Json:
+def payment(reply: ResponseDocument) -> Json:
     """Build the `payment` element, which is empty if the response states no payment."""
     if reply.payment is None:
         return {}

@@ -9,7 +9,7 @@ from consilium.applications.claims.contract import How, Use
 from consilium.applications.claims.formats.fhir_details import line_details
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX, lines_of, require_item_limit
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
-from consilium.applications.claims.model.documents import NAMES_MAX, Bill, Insurance, Names, Related
+from consilium.applications.claims.model.documents import NAMES_MAX, ClaimDocument, Insurance, Names, Related
 from consilium.formats import Member, bounded, strict
 
 USES: Final = frozenset({"", "claim", "predetermination", "preauthorization"})
@@ -33,7 +33,7 @@ CORRECTS: Final[dict[str, How | None]] = {
 """The `Claim.related` relationship codes that mark a correction. Other relationships are ignored."""
 
 
-def bill_of(resource: Resource) -> Bill:
+def bill_of(resource: Resource) -> ClaimDocument:
     """Parse a Claim, or an eligibility request, for which amounts are optional."""
     elements = resource.elements
     use = use_of(elements)
@@ -42,7 +42,7 @@ def bill_of(resource: Resource) -> Bill:
         line_details(resource)  # Nullifiers use these details later, so reject malformed ones now.
     if use != "claim":
         _use_findings(elements["supportingInfo"])
-    return Bill(
+    return ClaimDocument(
         document=resource.excerpt(("Claim", "PaymentReconciliation")),
         names=resource.names(),
         numbers=elements["identifier"].names(),

@@ -10,12 +10,12 @@ from consilium.applications.claims.formats.fhir_lines import billed_items
 from consilium.applications.claims.formats.fhir_patients import named_patient
 from consilium.applications.claims.formats.fhir_resource import resource_in
 from consilium.applications.claims.model.criteria import ClinicalFacts, Finding
-from consilium.applications.claims.model.documents import Bill, Cover
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument
 from consilium.formats import Member, dates
 from consilium.ledger.api import Refused
 
 
-def clinical_facts(bill: Bill, cover: Cover) -> dict[int, ClinicalFacts]:
+def clinical_facts(bill: ClaimDocument, cover: CoverageDocument) -> dict[int, ClinicalFacts]:
     """Return the facts for each line of a request, by its number. A malformed request has none."""
     resource = resource_in(bill.document, "Claim", bill.names)
     if resource is None:
@@ -64,7 +64,7 @@ def _day_of(entry: Member) -> date | None:
     return dates.parse(text).start.date() if text else None
 
 
-def _birth_date(bill: Bill, cover: Cover) -> date | None:
+def _birth_date(bill: ClaimDocument, cover: CoverageDocument) -> date | None:
     """Return the full birth date from the payer's own coverage, or else from the request."""
     try:
         period = dates.parse(named_patient(cover).birth_date or named_patient(bill).birth_date)

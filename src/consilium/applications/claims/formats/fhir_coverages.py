@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, resource_in, words
-from consilium.applications.claims.model.documents import Bill, Cover
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument
 from consilium.formats import bounded, parts
 from consilium.ledger.api import Refused
 
@@ -16,7 +16,7 @@ FOR_EVER: Final = 2200
 _ANY_YEAR: Final = range(1, 10_000)
 
 
-def cover_of(resource: Resource) -> Cover:
+def cover_of(resource: Resource) -> CoverageDocument:
     """Parse a Coverage resource."""
     elements = resource.elements
     last_day = day_in(elements["period"]["end"], last=True, years=_ANY_YEAR)
@@ -29,7 +29,7 @@ def cover_of(resource: Resource) -> Cover:
         for text in (coverage_class["value"].text(), coverage_class["name"].text())
         if text
     ]
-    return Cover(
+    return CoverageDocument(
         document=resource.excerpt(("Claim", "ClaimResponse", "ExplanationOfBenefit")),
         names=resource.names(),
         patient=resource.referred(elements["beneficiary"]),
@@ -42,7 +42,7 @@ def cover_of(resource: Resource) -> Cover:
     )
 
 
-def is_dependant(cover: Cover) -> bool:
+def is_dependant(cover: CoverageDocument) -> bool:
     """Return whether a coverage says that a person other than the patient holds the policy."""
     resource = resource_in(cover.document, "Coverage", cover.names)
     if resource is None:
@@ -58,7 +58,7 @@ def is_dependant(cover: Cover) -> bool:
     return "subscriber" in coverage and coverage["subscriber"] != coverage.get("beneficiary")
 
 
-def written_member_ids(cover: Cover) -> list[str]:
+def written_member_ids(cover: CoverageDocument) -> list[str]:
     """Return the member ids that an X12 file may use for this coverage: its `subscriberId`, then its identifiers."""
     resource = resource_in(cover.document, "Coverage", cover.names)
     if resource is None:
@@ -71,7 +71,7 @@ def written_member_ids(cover: Cover) -> list[str]:
     return [member_id for member_id in ids if member_id]
 
 
-def claimed_member_ids(bill: Bill) -> list[str]:
+def claimed_member_ids(bill: ClaimDocument) -> list[str]:
     """Return the member ids of the focal Coverage that came with a claim or an eligibility request."""
     kinds = ("Claim", "CoverageEligibilityRequest")
     resource = next(filter(None, (resource_in(bill.document, kind, bill.names) for kind in kinds)), None)
@@ -94,7 +94,7 @@ def claimed_member_ids(bill: Bill) -> list[str]:
     ]
 
 
-def member_ids(cover: Cover) -> list[str]:
+def member_ids(cover: CoverageDocument) -> list[str]:
     """Return a coverage's member ids, normalised for comparison."""
     return [
         normalised_id

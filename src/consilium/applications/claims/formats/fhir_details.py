@@ -11,7 +11,7 @@ from consilium.applications.claims.formats.fhir_lines import billed_items
 from consilium.applications.claims.formats.fhir_patients import names_of
 from consilium.applications.claims.formats.fhir_resource import Resource, resource_in, words
 from consilium.applications.claims.model.code_patterns import place_name
-from consilium.applications.claims.model.documents import Bill, Names, PlacedLine
+from consilium.applications.claims.model.documents import ClaimDocument, Names, PlacedLine
 from consilium.applications.claims.model.services import LineDetail, instant
 from consilium.formats import Member, bounded
 from consilium.ledger.api import Refused
@@ -21,7 +21,7 @@ NOT_PERFORMING: Final = frozenset({"ordering", "pcp", "prescribing", "referring"
 NPI: Final = ("us-npi|", "2.16.840.1.113883.4.6|")
 
 
-def details_of(bill: Bill) -> tuple[LineDetail, ...]:
+def details_of(bill: ClaimDocument) -> tuple[LineDetail, ...]:
     """Return one detail for each line of a claim, from its original document."""
     resource = resource_in(bill.document, "Claim", bill.names)
     try:
@@ -31,7 +31,7 @@ def details_of(bill: Bill) -> tuple[LineDetail, ...]:
     return details if len(details) == len(bill.lines) else (LineDetail(),) * len(bill.lines)
 
 
-def with_places(bill: Bill) -> Bill:
+def with_places(bill: ClaimDocument) -> ClaimDocument:
     """Return a claim whose lines have the places of service that its document states. Do not store the result."""
     resource = (
         resource_in(bill.document, "Claim", bill.names)

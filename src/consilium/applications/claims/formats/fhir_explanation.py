@@ -17,7 +17,7 @@ from consilium.applications.claims.formats import fhir_builders as write
 from consilium.applications.claims.formats.fhir_builders import CARIN
 from consilium.applications.claims.formats.fhir_resource import Source, words
 from consilium.applications.claims.model.adjudication import day_of
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply, same
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, Line, ResponseDocument, same
 from consilium.formats import (
     Json,
     Member,
@@ -50,7 +50,7 @@ NETWORK: Final = {
 """The adjudication that says provider networks do not affect the benefit. CARIN requires it on each line."""
 
 
-def write_explanation(bill: Bill, reply: Reply, insurer: Json | None = None) -> bytes:
+def write_explanation(bill: ClaimDocument, reply: ResponseDocument, insurer: Json | None = None) -> bytes:
     """Return an ExplanationOfBenefit for a claim and its response.
 
     It uses the claim's number if the payer gave none. `insurer` refers to the institution that signed the response.
@@ -111,7 +111,7 @@ def write_explanation(bill: Bill, reply: Reply, insurer: Json | None = None) -> 
     return encoded(lean(statement))
 
 
-def original(bill: Bill) -> Json:
+def original(bill: ClaimDocument) -> Json:
     """Return the provider's original Claim resource, or an empty dict if there is none."""
     try:
         claims = Source(bill.document).resources("Claim")
@@ -153,7 +153,7 @@ def _sequence_number(item: Json, position: int) -> int:
     return item["sequence"] if isinstance(item.get("sequence"), int) else position
 
 
-def _meta(claim: Json, reply: Reply) -> Json:
+def _meta(claim: Json, reply: ResponseDocument) -> Json:
     """Build `meta` with the CARIN profile for the claim's type."""
     elements = Member(claim, "Claim", BAD_MEMBER)
     profile_name = next((PROFILES[word] for word in words(elements["type"]) if word in PROFILES), None)
@@ -166,14 +166,14 @@ def _meta(claim: Json, reply: Reply) -> Json:
     }
 
 
-def _period(bill: Bill) -> Json:
+def _period(bill: ClaimDocument) -> Json:
     """Return the period from the first to the last date of service."""
     first_days = [day for line in bill.lines if (day := day_of(bill, line))]
     last_days = [day for line in bill.lines if (day := line.last_day or day_of(bill, line))]
     return write.period(min(first_days, default=None), max(last_days, default=None))
 
 
-def _insurance(bill: Bill) -> list[Json]:
+def _insurance(bill: ClaimDocument) -> list[Json]:
     return [
         {
             "focal": insurance.is_this,
@@ -217,7 +217,7 @@ def _with_adjudications(
     }
 
 
-def _payment(reply: Reply) -> Json:
+def _payment(reply: ResponseDocument) -> Json:
     """Build the `payment` element with its CARIN status and amount."""
     if reply.outcome not in ("denied", "granted") or reply.use != "claim":
         return {}

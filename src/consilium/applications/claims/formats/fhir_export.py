@@ -24,7 +24,14 @@ from consilium.applications.claims.formats.fhir_explanation import (
 )
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.cost_sharing import billed_details
-from consilium.applications.claims.model.documents import Bill, Cover, Decided, Paid, Remittance, Reply
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    CoverageDocument,
+    Decided,
+    Paid,
+    Remittance,
+    ResponseDocument,
+)
 from consilium.formats import Json, coded, encode_document as encoded, identity, lean
 
 __all__ = ["write_cover", "write_explanation", "write_remittance", "write_reply"]
@@ -34,7 +41,7 @@ ACTIONS: Final = "https://codesystem.x12.org/005010/306"
 """The X12 review action codes: A1 approved, A3 denied, A4 pended, A6 modified, NA no authorisation required."""
 
 
-def write_reply(bill: Bill, reply: Reply, insurer: Json | None = None) -> bytes:
+def write_reply(bill: ClaimDocument, reply: ResponseDocument, insurer: Json | None = None) -> bytes:
     """Return the ClaimResponse for a claim or a prior authorisation request. `insurer` refers to its signer."""
     if contains_resource("ClaimResponse", reply.document):
         return reply.document
@@ -85,7 +92,7 @@ def write_remittance(remittance: Remittance) -> bytes:
     return encoded(lean(payment))
 
 
-def write_cover(cover: Cover) -> bytes:
+def write_cover(cover: CoverageDocument) -> bytes:
     """Return the Coverage resource for a coverage."""
     if cover.document:
         return cover.document
@@ -118,7 +125,7 @@ def _part(part: Paid, currency: str) -> Json:
     }
 
 
-def _item(reply: Reply, decision: Decided) -> Json:
+def _item(reply: ResponseDocument, decision: Decided) -> Json:
     return {
         "itemSequence": decision.number,
         "adjudication": write.adjudications(decision, reply.currency),
@@ -139,7 +146,7 @@ def _item(reply: Reply, decision: Decided) -> Json:
     }
 
 
-def _authorisation_item(reply: Reply, decision: Decided) -> Json:
+def _authorisation_item(reply: ResponseDocument, decision: Decided) -> Json:
     """Build the Da Vinci PAS response item for a requested service."""
     adjudications = write.adjudications(decision, reply.currency)
     adjudications[0] = {"extension": [_review_action(reply, decision)], **adjudications[0]}
@@ -153,7 +160,7 @@ def _authorisation_item(reply: Reply, decision: Decided) -> Json:
     return {**_item(reply, decision), "extension": extensions, "adjudication": adjudications}
 
 
-def _review_action(reply: Reply, decision: Decided) -> Json:
+def _review_action(reply: ResponseDocument, decision: Decided) -> Json:
     """Build the PAS reviewAction extension with the decision and the authorisation number."""
     if decision.denied:
         code = "A3"

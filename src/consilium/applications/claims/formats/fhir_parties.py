@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from consilium.applications.claims.formats.fhir_resource import resource_in
-from consilium.applications.claims.model.documents import Bill, Cover, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument, ResponseDocument
 from consilium.formats import Json
 
 INSTITUTION: Final = "urn:consilium:institution"
@@ -25,12 +25,12 @@ def institution_reference(institution: bytes, name: str = "") -> Json:
     return {**identifier, "display": name} if name else identifier
 
 
-def payer_in(document: Bill | Cover | Reply) -> NamedPayer:
+def payer_in(document: ClaimDocument | CoverageDocument | ResponseDocument) -> NamedPayer:
     """Return the identifiers and display names of the payer that a FHIR document refers to."""
     resource_types = {
-        Bill: ("Claim",),
-        Cover: ("Coverage",),
-        Reply: ("ClaimResponse", "ExplanationOfBenefit"),
+        ClaimDocument: ("Claim",),
+        CoverageDocument: ("Coverage",),
+        ResponseDocument: ("ClaimResponse", "ExplanationOfBenefit"),
     }
     names = []
     for resource_type in resource_types[type(document)]:

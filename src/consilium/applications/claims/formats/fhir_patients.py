@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from consilium.applications.claims.formats.fhir_resource import Resource, resource_in
-from consilium.applications.claims.model.documents import Bill, Cover, Names, differ
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument, Names, differ
 from consilium.formats import Member, person_matching
 from consilium.ledger.api import Refused
 
@@ -20,12 +20,12 @@ class NamedPatient(NamedTuple):
     birth_date: str = ""
 
 
-def patient_of(document: Bill | Cover) -> str:
+def patient_of(document: ClaimDocument | CoverageDocument) -> str:
     """Return the patient's name, or else their identifier, or else an empty string."""
     return next(iter(named_patient(document).names), "") or (document.patient or ("",))[-1].rpartition("|")[2]
 
 
-def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
+def is_same_patient(bill: ClaimDocument, cover: CoverageDocument) -> bool | None:
     """Return whether a claim is for the covered person, or None if the documents have no data to compare.
 
     Different birth dates always mean different people. An identifier in a shared system outweighs another family name,
@@ -34,7 +34,7 @@ def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
     return is_covered_person(named_patient(bill), cover)
 
 
-def is_covered_person(billed_patient: NamedPatient, cover: Cover) -> bool | None:
+def is_covered_person(billed_patient: NamedPatient, cover: CoverageDocument) -> bool | None:
     """Compare a person with a coverage's beneficiary, as `is_same_patient` does."""
     covered_patient = named_patient(cover)
     shorter, longer = sorted((billed_patient.birth_date, covered_patient.birth_date), key=len)
@@ -67,10 +67,10 @@ def names_of(resource: Resource, reference: Member) -> tuple[str, ...]:
     return tuple(filter(None, names))
 
 
-def named_patient(document: Bill | Cover) -> NamedPatient:
+def named_patient(document: ClaimDocument | CoverageDocument) -> NamedPatient:
     """Return the identifiers, names and birth date that a claim or a coverage gives for its patient."""
     resource_type, element_name = (
-        ("Claim", "patient") if isinstance(document, Bill) else ("Coverage", "beneficiary")
+        ("Claim", "patient") if isinstance(document, ClaimDocument) else ("Coverage", "beneficiary")
     )
     resource = resource_in(document.document, resource_type, document.names)
     if resource is None and resource_type == "Claim":

@@ -23,7 +23,14 @@ from consilium.applications.claims.formats import fhir, fhir_builders as write
 from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_export import write_cover, write_reply
 from consilium.applications.claims.formats.fhir_resource import CLAIMS_RESOURCE_TYPES, Source
-from consilium.applications.claims.model.documents import Bill, Cover, Decided, Line, Reply, same
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    CoverageDocument,
+    Decided,
+    Line,
+    ResponseDocument,
+    same,
+)
 from consilium.formats import Found, Json, coded, concept, encode_document as encoded, identity, lean
 from consilium.ledger.api import Refused
 
@@ -34,11 +41,11 @@ DROPPED_ELEMENTS: Final = frozenset({"implicitRules", "insurance", "related"})
 class AdjudicatedClaim(NamedTuple):
     """A claim or prior authorisation request with the payer's response."""
 
-    bill: Bill
-    reply: Reply
+    bill: ClaimDocument
+    reply: ResponseDocument
 
 
-def write_bundle(cover: Cover, adjudicated_claims: Iterable[AdjudicatedClaim]) -> bytes:
+def write_bundle(cover: CoverageDocument, adjudicated_claims: Iterable[AdjudicatedClaim]) -> bytes:
     """Build the transfer Bundle, without the amounts that the payer or the patient paid."""
     coverage_url = _random_url()
     entries = [(coverage_url, write_cover(replace(cover, document=b"")))]
@@ -72,7 +79,7 @@ def _random_url() -> str:
     return uuid4().urn
 
 
-def _claim(bill: Bill, coverage_url: str) -> Json:
+def _claim(bill: ClaimDocument, coverage_url: str) -> Json:
     """Return the provider's Claim, rewritten to refer only to this coverage."""
     default_fields = {
         "resourceType": "Claim",
@@ -110,7 +117,7 @@ def _item(line: Line, currency: str) -> Json:
     }
 
 
-def _original_claim(bill: Bill) -> Json:
+def _original_claim(bill: ClaimDocument) -> Json:
     """Return the original Claim with its referenced resources contained, or an empty dict if there is no original."""
     try:
         source = Source(bill.document)
@@ -153,7 +160,7 @@ def _original_claim(bill: Bill) -> Json:
     return {**claim, "contained": contained}
 
 
-def _without_amounts(bill: Bill, reply: Reply) -> Reply:
+def _without_amounts(bill: ClaimDocument, reply: ResponseDocument) -> ResponseDocument:
     """Strip a response down to what another payer may see: the approvals, and the reasons for denials."""
     units_by_number = {line.number: line.units for line in bill.lines}
     return replace(

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from consilium.applications.claims.formats.fhir_resource import resource_in
 from consilium.applications.claims.formats.fhir_responses import reply_of
-from consilium.applications.claims.model.documents import Bill, Insurance, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, Insurance, ResponseDocument
 from consilium.ledger.api import Refused
 
 
-def attached_reply(bill: Bill, insurance: Insurance) -> Reply | None:
+def attached_reply(bill: ClaimDocument, insurance: Insurance) -> ResponseDocument | None:
     """Return the response in `insurance.claimResponse`, if the claim's document has it and it states a payment."""
     if (claim := resource_in(bill.document, "Claim", bill.names)) is None:
         return None
@@ -25,7 +25,7 @@ def attached_reply(bill: Bill, insurance: Insurance) -> Reply | None:
     return None
 
 
-def _as_payment(bill: Bill, reply: Reply) -> Reply | None:
+def _as_payment(bill: ClaimDocument, reply: ResponseDocument) -> ResponseDocument | None:
     """Return a final decision in terms of this claim's lines, or None for any other response."""
     if reply.cancelled or reply.use != "claim" or reply.outcome not in ("granted", "denied"):
         return None

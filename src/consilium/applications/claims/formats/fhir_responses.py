@@ -17,7 +17,7 @@ from consilium.applications.claims.formats.fhir_claims import use_of
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.cost_sharing import CostShares
-from consilium.applications.claims.model.documents import Decided, Names, Reply
+from consilium.applications.claims.model.documents import Decided, Names, ResponseDocument
 from consilium.formats import Member, bounded
 from consilium.ledger.api import UINT_MAX, Refused
 
@@ -88,7 +88,7 @@ class _Adjudications:
         return self.units == 0 or (self.sums.get("paid") == 0 and not is_amount_left)
 
 
-def reply_of(resource: Resource) -> Reply:
+def reply_of(resource: Resource) -> ResponseDocument:
     """Parse a ClaimResponse or an ExplanationOfBenefit."""
     elements = resource.elements
     claim_level = _read_adjudications(resource, elements["adjudication"])
@@ -100,7 +100,7 @@ def reply_of(resource: Resource) -> Reply:
     numbers = [reference.text() for reference in elements["preAuthRef"]] + [
         line.authorisation for line in lines
     ]
-    return Reply(
+    return ResponseDocument(
         document=resource.excerpt(("PaymentReconciliation",)),
         names=resource.names(),
         claim=_claim_names(resource),

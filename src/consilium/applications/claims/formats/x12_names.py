@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 
 CLAIM: Final = "urn:consilium:x12:claim"
 """The prefix of the system of a provider's claim number (CLM01). A replacement reuses that number."""
@@ -20,7 +20,7 @@ SOURCE: Final = "urn:consilium:x12:source"
 """The category system of the `supportingInfo` that holds the full content of the original X12 claim."""
 
 
-def control_number(bill: Bill, claim_id: bytes) -> str:
+def control_number(bill: ClaimDocument, claim_id: bytes) -> str:
     """Return the number by which X12 refers to a claim: that of its 277CA, or else its ledger id."""
     control_numbers = (
         name.removeprefix(f"{CONTROL}|") for name in bill.numbers if name.startswith(f"{CONTROL}|")
@@ -28,6 +28,6 @@ def control_number(bill: Bill, claim_id: bytes) -> str:
     return next(control_numbers, claim_id.hex())
 
 
-def reports_prior_payment(bill: Bill) -> bool:
+def reports_prior_payment(bill: ClaimDocument) -> bool:
     """Return whether a claim arrived as X12 for a secondary or later payer."""
     return PRIOR_PAYMENT.encode() in bill.document

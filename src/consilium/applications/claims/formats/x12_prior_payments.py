@@ -14,7 +14,7 @@ import msgspec
 
 from consilium.applications.claims.formats import x12, x12_names
 from consilium.applications.claims.formats.fhir_explanation import original
-from consilium.applications.claims.model.documents import Bill, Decided, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, ResponseDocument
 from consilium.applications.claims.model.prior_payments import apportion
 from consilium.formats import coded, digits_of, minor_units, parts
 from consilium.ledger.api import Refused
@@ -27,7 +27,7 @@ class _Attachment(msgspec.Struct, frozen=True):
     claim: x12.Claim
 
 
-def reported_replies(bill: Bill) -> list[Reply]:
+def reported_replies(bill: ClaimDocument) -> list[ResponseDocument]:
     """Return a response for each previous payer in order, or nothing unless all of their payments are stated."""
     try:
         entries = parts(original(bill).get("supportingInfo"))
@@ -42,7 +42,7 @@ def reported_replies(bill: Bill) -> list[Reply]:
             line.number for line in bill.lines
         ]:
             return []
-        replies: list[Reply] = []
+        replies: list[ResponseDocument] = []
         for policy in policies:
             replies.append(_reply(bill, claim, policy, replies))
     except (KeyError, TypeError, ValueError, Refused, msgspec.MsgspecError):
@@ -50,7 +50,12 @@ def reported_replies(bill: Bill) -> list[Reply]:
     return replies
 
 
-def _reply(bill: Bill, claim: x12.Claim, policy: x12.OtherPolicy, earlier_replies: Sequence[Reply]) -> Reply:
+def _reply(
+    bill: ClaimDocument,
+    claim: x12.Claim,
+    policy: x12.OtherPolicy,
+    earlier_replies: Sequence[ResponseDocument],
+) -> ResponseDocument:
     """Build one payer's response. Raises ValueError if its payment is missing or negative."""
 
     def minor(amount: Decimal) -> int:
@@ -95,7 +100,7 @@ def _reply(bill: Bill, claim: x12.Claim, policy: x12.OtherPolicy, earlier_replie
         is_stated = line_left is not None or (claim_left is not None and not is_itemised)
         allowed = min(paid_so_far + (line_left or 0) + claim_part, line.net) if is_stated else line.net
         decisions.append(Decided(number=line.number, allowed=max(allowed, line_paid), paid=line_paid))
-    return Reply(
+    return ResponseDocument(
         document=b"",
         names=(),
         claim=bill.names,

@@ -30,12 +30,12 @@ from consilium.applications.claims.model import cost_sharing, reasons
 from consilium.applications.claims.model.cost_sharing import CostShares
 from consilium.applications.claims.model.criteria import ClinicalFacts, first_met
 from consilium.applications.claims.model.documents import (
-    Bill,
-    Cover,
+    ClaimDocument,
+    CoverageDocument,
     Decided,
     Line,
     Names,
-    Reply,
+    ResponseDocument,
     Sum,
     is_replaced,
     same,
@@ -103,7 +103,7 @@ class PlanAccumulators:
         self.days[service_index].append(usage.day)
 
 
-def covers(cover: Cover, day: date) -> bool:
+def covers(cover: CoverageDocument, day: date) -> bool:
     """Return whether the coverage is in force on a date, in the local calendar of the place of service."""
     has_begun = cover.first_day is None or cover.first_day <= day
     return not cover.cancelled and has_begun and (cover.last_day is None or day <= cover.last_day)
@@ -120,7 +120,7 @@ def last_day_to_bill(plan: Plan, day: date) -> date:
         return date.max
 
 
-def used(bill: Bill, reply: Reply) -> tuple[Used, ...]:
+def used(bill: ClaimDocument, reply: ResponseDocument) -> tuple[Used, ...]:
     """Return the services of an approved claim that count towards plan limits. Callers must omit voided and replaced
     claims.
     """
@@ -133,7 +133,7 @@ def used(bill: Bill, reply: Reply) -> tuple[Used, ...]:
     )
 
 
-def patient_pays(bill: Bill, decision: Decided) -> int | None:
+def patient_pays(bill: ClaimDocument, decision: Decided) -> int | None:
     """Return the patient's share of a line: as stated, or else allowed minus paid. Return None if it is unknown."""
     if decision.patient_pays is not None:
         return decision.patient_pays
@@ -153,25 +153,25 @@ def listed_price(plan_service: Service | None, units: Decimal) -> int | None:
     return max(_times(plan_service.price_per_unit, units), 1)
 
 
-def day_of(bill: Bill, line: Line) -> date | None:
+def day_of(bill: ClaimDocument, line: Line) -> date | None:
     """Return a line's first date of service, falling back to its last date and then to the claim's date."""
     return line.first_day or line.last_day or bill.written
 
 
 def decide(
     plan: Plan,
-    cover: Cover,
-    bill: Bill,
+    cover: CoverageDocument,
+    bill: ClaimDocument,
     earlier_usage: Iterable[Used] = (),
     *,
-    earlier: Sequence[Reply] = (),
+    earlier: Sequence[ResponseDocument] = (),
     evidence: str = "",
     received_day: date | None = None,
     reviewed: bool = False,
     review_reason: Reason | None = None,
     is_other_patient: bool = False,
     facts: Mapping[int, ClinicalFacts] | None = None,
-) -> Reply:
+) -> ResponseDocument:
     """Adjudicate a claim under the plan version that applied on its dates of service.
 
     Args:
@@ -225,7 +225,7 @@ def decide(
 # --- the whole claim --------------------------------------------------------------------------------------------------
 
 
-def _fault(plan: Plan, bill: Bill) -> Reason | None:
+def _fault(plan: Plan, bill: ClaimDocument) -> Reason | None:
     """Return the reason why the claim cannot be adjudicated under this plan, or None."""
     days = [day_of(bill, line) for line in bill.lines]
     known_days = [day for day in days if day is not None]
@@ -241,7 +241,9 @@ def _fault(plan: Plan, bill: Bill) -> Reason | None:
     return next((reason for reason, applies in faults.items() if applies), None)
 
 
-def _met_criteria(plan: Plan, bill: Bill, facts: Mapping[int, ClinicalFacts]) -> dict[int, Criterion]:
+def _met_criteria(
+    plan: Plan, bill: ClaimDocument, facts: Mapping[int, ClinicalFacts]
+) -> dict[int, Criterion]:
     """Return the criterion that each line of a request meets. The lines that meet the same one share its units."""
     criteria: dict[int, Criterion] = {}
     units: defaultdict[Criterion, Decimal] = defaultdict(Decimal)
@@ -259,15 +261,15 @@ def _met_criteria(plan: Plan, bill: Bill, facts: Mapping[int, ClinicalFacts]) ->
 
 def _reply(
     plan: Plan,
-    bill: Bill,
-    cover: Cover,
+    bill: ClaimDocument,
+    cover: CoverageDocument,
     outcome: Literal["denied", "failed", "granted", "pended"],
     lines: tuple[Decided, ...],
     reason_codes: Names = (),
-) -> Reply:
+) -> ResponseDocument:
     is_decided = outcome in ("denied", "granted")
     paid = sum(decision.paid or 0 for decision in lines)
-    return Reply(
+    return ResponseDocument(
         document=b"",
         names=(),
         claim=bill.names,
@@ -293,8 +295,8 @@ class _Case:
     """The adjudication of one valid claim. `spent` is updated after each line."""
 
     plan: Plan
-    cover: Cover
-    bill: Bill
+    cover: CoverageDocument
+    bill: ClaimDocument
     spent: PlanAccumulators
     prior_payments: Mapping[int, PriorPayment]
     evidence: str
@@ -444,7 +446,7 @@ def _denied(line: Line, reason: Reason, price: int) -> Decided:
     )
 
 
-def _used(bill: Bill, line: Line, day: date, decision: Decided) -> Used:
+def _used(bill: ClaimDocument, line: Line, day: date, decision: Decided) -> Used:
     """Return a line's contribution to the plan's accumulators, excluding the cost of units that were not covered."""
     price = decision.allowed or 0
     units = line.units if decision.units is None else min(decision.units, line.units)

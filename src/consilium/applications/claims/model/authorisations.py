@@ -10,7 +10,7 @@ import math
 from datetime import date
 from typing import NamedTuple
 
-from consilium.applications.claims.model.documents import Bill, Decided, Names, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, Names, ResponseDocument
 
 
 class AuthorisedService(NamedTuple):
@@ -22,7 +22,7 @@ class AuthorisedService(NamedTuple):
     last_day: date | None
 
 
-def services(bill: Bill, reply: Reply) -> list[AuthorisedService]:
+def services(bill: ClaimDocument, reply: ResponseDocument) -> list[AuthorisedService]:
     """Return the authorised services in the order of the payer's response."""
     if reply.outcome != "granted":
         return []
@@ -36,7 +36,7 @@ def services(bill: Bill, reply: Reply) -> list[AuthorisedService]:
     return authorised_services
 
 
-def granted(bill: Bill, reply: Reply) -> list[Decided]:
+def granted(bill: ClaimDocument, reply: ResponseDocument) -> list[Decided]:
     """Return the payer's decision for each authorised service, in the same order as `services`."""
     requested_numbers = {line.number for line in bill.lines}
     lines = reply.lines or [Decided(number=line.number) for line in bill.lines]

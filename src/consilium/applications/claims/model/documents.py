@@ -39,7 +39,7 @@ Sum = Annotated[int, msgspec.Meta(ge=-codec.UINT_MAX, le=codec.UINT_MAX)]
 Currency = Annotated[str, msgspec.Meta(max_length=3)]
 
 
-class Cover(codec.Wire, frozen=True, kw_only=True):
+class CoverageDocument(codec.Wire, frozen=True, kw_only=True):
     """A patient's coverage with a payer. Both dates are inclusive, and no last day means open-ended.
 
     `order` is 1 for the primary payer. A cancelled coverage is not in force on any day.
@@ -104,7 +104,7 @@ class Related(codec.Wire, frozen=True, kw_only=True):
     how: How | None
 
 
-class Bill(codec.Wire, frozen=True, kw_only=True):
+class ClaimDocument(codec.Wire, frozen=True, kw_only=True):
     """A provider's claim for payment or prior authorisation (`use`).
 
     Each of its `numbers` may identify only one claim.
@@ -149,7 +149,7 @@ class Decided(codec.Wire, frozen=True, kw_only=True):
     details: Annotated[tuple[Decided, ...], msgspec.Meta(max_length=LINES_MAX)] = ()
 
 
-class Reply(codec.Wire, frozen=True, kw_only=True):
+class ResponseDocument(codec.Wire, frozen=True, kw_only=True):
     """A payer's response to a claim. `failed` means that it could not be processed, and `pended` that it is undecided.
 
     A total that the document omits is the sum of the lines, or None if they omit it too.
@@ -210,19 +210,19 @@ class Remittance(codec.Wire, frozen=True, kw_only=True):
     cancelled: bool = False
 
 
-def is_replaced(cover: Cover) -> bool:
+def is_replaced(cover: CoverageDocument) -> bool:
     """Return whether this is the last version of a coverage whose member card was replaced."""
     return cover.cancelled and cover.plan[:1] == (CARD_REPLACED,)
 
 
-def marked_replaced(cover: Cover) -> Cover:
+def marked_replaced(cover: CoverageDocument) -> CoverageDocument:
     """Return a copy of a coverage that marks its card as replaced. It is also cancelled, so that earlier releases
     reject it.
     """
     return msgspec.structs.replace(cover, cancelled=True, plan=(CARD_REPLACED, *cover.plan)[:NAMES_MAX])
 
 
-def unmarked(cover: Cover) -> Cover:
+def unmarked(cover: CoverageDocument) -> CoverageDocument:
     """Return the terms that a coverage had when its card was replaced. Any other coverage is returned unchanged."""
     if not is_replaced(cover):
         return cover

@@ -12,7 +12,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
-from consilium.applications.claims.model.documents import Bill, Word
+from consilium.applications.claims.model.documents import ClaimDocument, Word
 
 VISIT_SYSTEM: Final = "urn:consilium:billed-visit"
 """The identifier system of `Claim.item.encounter`. Its values are keyed hashes, which do not lead to the chart."""
@@ -175,7 +175,7 @@ class BillingStatus(msgspec.Struct, frozen=True):
     visits: list[UnbilledVisit]
 
 
-def draft_number_in(bill: Bill) -> str | None:
+def draft_number_in(bill: ClaimDocument) -> str | None:
     """Return the number of the draft from which a claim, or the claim that it corrects or follows, was made."""
     match = _NUMBER.search(bill.document)
     return None if match is None else match[1].decode()

@@ -17,7 +17,13 @@ from typing import Final
 
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.model.adjudication import day_of, patient_pays
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Names, Reply
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    Decided,
+    Line,
+    Names,
+    ResponseDocument,
+)
 from consilium.applications.claims.model.reasons import REASONS, RULE_SYSTEM
 from consilium.formats import money
 
@@ -41,9 +47,9 @@ _PARTY: Final = re.compile(r"\b[Tt]he (payer|provider)\b")
 
 
 def explain_claim(
-    bill: Bill,
+    bill: ClaimDocument,
     state: Claim,
-    reply: Reply | None,
+    reply: ResponseDocument | None,
     time_ms: int,
     *,
     provider: str,
@@ -58,7 +64,9 @@ def explain_claim(
     return tuple(_Explanation(bill, state, reply, time_ms, provider, payer, zone).paragraphs())
 
 
-def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone: tzinfo = UTC) -> str:
+def summary(
+    bill: ClaimDocument, state: Claim, reply: ResponseDocument | None, time_ms: int, *, zone: tzinfo = UTC
+) -> str:
     """Summarise a claim's services, total and status in one line."""
     services = list(dict.fromkeys(called(line) for line in bill.lines))
     more_text = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
@@ -95,9 +103,9 @@ def day_in_words(day: date) -> str:
 class _Explanation:
     """Builds the explanation of one claim at a given time."""
 
-    bill: Bill
+    bill: ClaimDocument
     state: Claim
-    reply: Reply | None
+    reply: ResponseDocument | None
     time_ms: int
     provider: str
     payer: str
@@ -264,7 +272,7 @@ class _Explanation:
         reason_codes = () if self.reply is None else self.reply.reasons
         return [*self._reason_texts(reason_codes), *self._remedies(reason_codes)]
 
-    def _decision_text(self, reply: Reply) -> str:
+    def _decision_text(self, reply: ResponseDocument) -> str:
         """Describe the overall decision."""
         if not self.is_request:
             return " ".join([*self._claim_level_reasons(), *self._totals(reply)])
@@ -272,7 +280,7 @@ class _Explanation:
             return " ".join([f"{self.payer} does not agree.", *self._claim_level_reasons()])
         return " ".join([f"{self.payer} agrees.", *self._claim_level_reasons(), *self._validity(reply)])
 
-    def _totals(self, reply: Reply) -> Iterator[str]:
+    def _totals(self, reply: ResponseDocument) -> Iterator[str]:
         if reply.paid:
             verb = "has paid" if self.state.state == "paid" else "will pay"
             yield f"{self.payer} {verb} {self.provider} {self.sum(reply.paid)}."
@@ -287,7 +295,7 @@ class _Explanation:
         else:
             yield "You pay nothing."
 
-    def _validity(self, reply: Reply) -> Iterator[str]:
+    def _validity(self, reply: ResponseDocument) -> Iterator[str]:
         if reply.number:
             yield f"The authorisation number is {reply.number}."
         if reply.first_day is not None:

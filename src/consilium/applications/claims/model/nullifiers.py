@@ -26,7 +26,7 @@ from typing import Final
 
 from consilium.applications.claims.contract import MARKS_MAX
 from consilium.applications.claims.errors import TOO_MANY_LINES
-from consilium.applications.claims.model.documents import Bill, Line
+from consilium.applications.claims.model.documents import ClaimDocument, Line
 from consilium.client import Wallet, group
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused, Tag, codec
@@ -43,7 +43,7 @@ class Proof(codec.Wire, frozen=True):
     proof: codec.Bytes64
 
 
-def marked(wallet: Wallet, chain_id: bytes, patient_id: bytes, bill: Bill) -> tuple[Proof, ...]:
+def marked(wallet: Wallet, chain_id: bytes, patient_id: bytes, bill: ClaimDocument) -> tuple[Proof, ...]:
     """Compute the nullifier proofs for a claim's lines, as its provider under contract version 1.
 
     `patient_id` is the patient's 16-byte id. Raises Refused `claims.too_many_lines`.
@@ -73,7 +73,7 @@ def mark_of(proof: Proof) -> bytes:
 
 
 def verify_proofs(
-    proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, patient_id: bytes, bill: Bill
+    proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, patient_id: bytes, bill: ClaimDocument
 ) -> bool:
     """Verify that the provider with this public point made these proofs for the claim's lines, under version 1."""
     return verify_inputs(proofs, provider_point, _nullifier_inputs(chain_id, patient_id, bill))
@@ -98,7 +98,7 @@ def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, inputs: Sequen
         return False
 
 
-def _nullifier_inputs(chain_id: bytes, patient_id: bytes, bill: Bill) -> list[bytes]:
+def _nullifier_inputs(chain_id: bytes, patient_id: bytes, bill: ClaimDocument) -> list[bytes]:
     """Encode the nullifier input for each service code of each line."""
     earlier_counts: Counter[tuple[object, ...]] = Counter()
     inputs = []

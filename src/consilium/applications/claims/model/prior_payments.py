@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, Line, ResponseDocument
 
 
 class PriorPayment(NamedTuple):
@@ -22,7 +22,9 @@ class PriorPayment(NamedTuple):
         return max(self.allowed - self.paid, 0)
 
 
-def prior_payments(bill: Bill, earlier_replies: Sequence[Reply]) -> dict[int, PriorPayment]:
+def prior_payments(
+    bill: ClaimDocument, earlier_replies: Sequence[ResponseDocument]
+) -> dict[int, PriorPayment]:
     """Return the prior payment of each line by its number. A line that was denied is decided afresh."""
     decisions_by_number: defaultdict[int, list[Decided]] = defaultdict(list)
     for reply in earlier_replies:
@@ -48,7 +50,7 @@ def _prior_payment(line: Line, decisions: Sequence[Decided]) -> PriorPayment:
     return PriorPayment(max(min([line.net, *allowed_amounts]), 0), paid)
 
 
-def _line_decisions(bill: Bill, reply: Reply) -> Sequence[Decided]:
+def _line_decisions(bill: ClaimDocument, reply: ResponseDocument) -> Sequence[Decided]:
     """Return a response's decisions. If it states only totals, divide them in proportion to the charges."""
     has_line_amounts = any(decision.number and decision.paid is not None for decision in reply.lines)
     if has_line_amounts or reply.outcome != "granted" or reply.paid is None:

@@ -19,7 +19,13 @@ from nacl.utils import random
 
 from consilium.applications.claims.contract import ENTRIES_MAX, LINES_MAX, MARKS_MAX, PAYERS_MAX, Evidence
 from consilium.applications.claims.errors import TOO_LONG, UNREADABLE
-from consilium.applications.claims.model.documents import Bill, Cover, Names, Remittance, Reply
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    CoverageDocument,
+    Names,
+    Remittance,
+    ResponseDocument,
+)
 from consilium.applications.claims.model.nullifiers import Proof, mark_of, verify_inputs, verify_proofs
 from consilium.applications.claims.model.service_marks import OFFSET_MAX, ServiceMarks
 from consilium.applications.claims.model.services import LineDetail
@@ -54,7 +60,7 @@ class CoverText(codec.Wire, frozen=True):
     """
 
     person: codec.Bytes16
-    cover: Cover
+    cover: CoverageDocument
     plan: codec.Bytes32 | None
     """The digest of the published benefit plan."""
     point: codec.Bytes32
@@ -70,7 +76,7 @@ class SignedReply(codec.Wire, frozen=True):
     """A response to a claim, signed with one of the payer's keys."""
 
     claim: codec.Bytes16
-    reply: Reply
+    reply: ResponseDocument
     key: codec.Bytes32
     signature: codec.Bytes64
 
@@ -78,7 +84,7 @@ class SignedReply(codec.Wire, frozen=True):
 class BillText(codec.Wire, frozen=True):
     """A claim with its nullifier proofs, the previous payers' responses and its evidence."""
 
-    bill: Bill
+    bill: ClaimDocument
     proofs: Annotated[tuple[Proof, ...], msgspec.Meta(max_length=MARKS_MAX)]
     earlier: Annotated[tuple[SignedReply, ...], msgspec.Meta(max_length=PAYERS_MAX)] = ()
     evidence: Evidence | None = None
@@ -256,7 +262,7 @@ def unlock_names(locked_payment: LockedPaymentText, card_codes: Sequence[bytes |
     return PaymentText(replace(locked_payment.remittance, parts=tuple(parts)))
 
 
-def signed(wallet: Wallet, chain_id: bytes, claim_id: bytes, reply: Reply) -> SignedReply:
+def signed(wallet: Wallet, chain_id: bytes, claim_id: bytes, reply: ResponseDocument) -> SignedReply:
     """Sign a response to a claim, as the payer."""
     digest = _digest(chain_id, claim_id, reply)
     return SignedReply(claim_id, reply, wallet.signing.public, wallet.signing.sign(digest))
@@ -269,5 +275,5 @@ def is_signed(signed_reply: SignedReply, chain_id: bytes) -> bool:
     )
 
 
-def _digest(chain_id: bytes, claim_id: bytes, reply: Reply) -> Digest:
+def _digest(chain_id: bytes, claim_id: bytes, reply: ResponseDocument) -> Digest:
     return _SIGNED.digest(codec.encode((chain_id, claim_id, reply)))

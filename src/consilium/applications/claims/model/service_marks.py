@@ -16,7 +16,7 @@ from typing import Final
 
 from consilium.applications.claims.contract import MARKS_MAX
 from consilium.applications.claims.errors import NO_SERVICE_DATE, TOO_MANY_LINES
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 from consilium.applications.claims.model.services import BilledService, LineDetail, service_of, specific_codes
 from consilium.ledger.api import codec
 
@@ -34,7 +34,7 @@ class ServiceMarks:
     Raises Refused `claims.no_service_date`, `claims.too_many_lines`.
     """
 
-    def __init__(self, bill: Bill, details: Sequence[LineDetail]) -> None:
+    def __init__(self, bill: ClaimDocument, details: Sequence[LineDetail]) -> None:
         services = []
         for line, detail in zip(bill.lines, details, strict=True):
             if (service := service_of(line, detail)) is None:

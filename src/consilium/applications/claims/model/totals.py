@@ -26,7 +26,14 @@ from consilium.applications.claims.errors import (
     SUMS_DIFFER as SUMS_DIFFER,
 )
 from consilium.applications.claims.model.cost_sharing import billed_details
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Names, Remittance, Reply
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    Decided,
+    Line,
+    Names,
+    Remittance,
+    ResponseDocument,
+)
 from consilium.formats import digits_of, format_money as written
 from consilium.ledger.api import Refused
 
@@ -42,7 +49,7 @@ Owed = Callable[[Names], int | None]
 """A function from a claim's names to the amount owed for it: negative for a recoupment, None if unknown."""
 
 
-def require_bill(bill: Bill) -> None:
+def require_bill(bill: ClaimDocument) -> None:
     """Check that a claim has lines and that they add up.
 
     Raises Refused `claims.nothing_asked`, `claims.sums_differ`.
@@ -57,9 +64,9 @@ def require_bill(bill: Bill) -> None:
 
 
 def require_reply(
-    bill: Bill | None,
-    reply: Reply,
-    earlier_replies: Sequence[Reply] = (),
+    bill: ClaimDocument | None,
+    reply: ResponseDocument,
+    earlier_replies: Sequence[ResponseDocument] = (),
     *,
     reasons_since: date | None = REASONS_SINCE,
 ) -> None:
@@ -111,7 +118,7 @@ def require_remittance(remittance: Remittance, owed: Owed | None = None) -> None
             raise SUMS_DIFFER(f"{part.claim[0]}: {mismatch_text}")
 
 
-def payable(reply: Reply) -> int:
+def payable(reply: ResponseDocument) -> int:
     """Return the amount that the payer transfers for an approved claim."""
     return (reply.paid or 0) if reply.payment is None else reply.payment
 
@@ -136,7 +143,7 @@ def _require_line(line: Line, location: str, currency: str) -> None:
 # --- responses --------------------------------------------------------------------------------------------------------
 
 
-def _require_consistent(reply: Reply) -> None:
+def _require_consistent(reply: ResponseDocument) -> None:
     """Check that a response's totals, lines, details and payment agree."""
     _require_parts("in all", reply, reply.lines, reply.currency)
     for line in reply.lines:
@@ -160,7 +167,9 @@ def _require_details(location: str, line: Decided, currency: str) -> None:
         _require_details(f"{location}, detail {detail.number}", detail, currency)
 
 
-def _require_parts(location: str, parent: Decided | Reply, parts: Sequence[Decided], currency: str) -> None:
+def _require_parts(
+    location: str, parent: Decided | ResponseDocument, parts: Sequence[Decided], currency: str
+) -> None:
     """Check the billed, allowed and paid amounts against the sums of the parts."""
     # Added lines were not billed. A denied line without amounts counts as zero allowed and zero paid.
     sums = (
@@ -181,7 +190,7 @@ def _require_parts(location: str, parent: Decided | Reply, parts: Sequence[Decid
             _require_equal(f"{location}, {amount_name}", total, sum(stated_amounts), currency)
 
 
-def _require_matches_claim(bill: Bill, reply: Reply) -> None:
+def _require_matches_claim(bill: ClaimDocument, reply: ResponseDocument) -> None:
     """Check that a response matches its claim and approves no more than was billed."""
     if reply.currency and bill.currency and reply.currency != bill.currency:
         raise OTHER_CURRENCY(f"the claim is in {bill.currency}, but the response is in {reply.currency}")
@@ -203,7 +212,7 @@ def _require_matches_claim(bill: Bill, reply: Reply) -> None:
         _refuse_more("in all", reply.paid, bill.total, reply.currency)
 
 
-def _require_units(bill: Bill, reply: Reply) -> None:
+def _require_units(bill: ClaimDocument, reply: ResponseDocument) -> None:
     """Check that a response authorises no more units of a service than were requested."""
     for line in bill.lines:
         decisions = [
@@ -237,7 +246,9 @@ def _require_allowed(location: str, paid: int | None, allowed: int | None, curre
         raise MORE_THAN_ALLOWED(f"{location}: {mismatch_text}")
 
 
-def _require_combined_limit(bill: Bill, reply: Reply, earlier_replies: Sequence[Reply]) -> None:
+def _require_combined_limit(
+    bill: ClaimDocument, reply: ResponseDocument, earlier_replies: Sequence[ResponseDocument]
+) -> None:
     """Check that all payers together pay at most the first payer's allowed amount.
 
     Lines that the first payer denied count at their full charge, because the next payer decides them afresh.
@@ -261,7 +272,7 @@ def _require_combined_limit(bill: Bill, reply: Reply, earlier_replies: Sequence[
         )
 
 
-def _require_reasons(reply: Reply) -> None:
+def _require_reasons(reply: ResponseDocument) -> None:
     if reply.reasons:
         return
     for line in reply.lines:

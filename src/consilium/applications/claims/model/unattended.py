@@ -10,7 +10,7 @@ import msgspec
 
 from consilium.applications.claims.contract import ENTRIES_MAX
 from consilium.applications.claims.model import reasons, totals
-from consilium.applications.claims.model.documents import Bill, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, ResponseDocument
 from consilium.applications.claims.model.plan_terms import Plan
 from consilium.applications.claims.model.reasons import Reason
 from consilium.contracts.api import SMALLEST
@@ -70,7 +70,7 @@ class UnattendedSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True
 
 
 def referral_reason(
-    settings: UnattendedSettings, bill: Bill, reply: Reply, latest_day: date
+    settings: UnattendedSettings, bill: ClaimDocument, reply: ResponseDocument, latest_day: date
 ) -> Reason | None:
     """Return why a person must decide a claim, given the plan's decision, or None if the claim is clean.
 
@@ -95,19 +95,19 @@ def referral_reason(
     return None if is_clean and bill.related is None else reasons.REVIEW
 
 
-def benefit_rules(plan: Plan, bill: Bill) -> Iterator[str]:
+def benefit_rules(plan: Plan, bill: ClaimDocument) -> Iterator[str]:
     """Yield the reason that names the plan's entry for each line of a claim."""
     for line in bill.lines:
         if (index := plan.entry_of(line)) is not None:
             yield reasons.rule(plan.name, plan.version, plan.services[index].title)
 
 
-def is_automatic(reply: Reply) -> bool:
+def is_automatic(reply: ResponseDocument) -> bool:
     """Return whether unattended mode gave this approval. A response from a reviewer's own file never counts."""
     return reply.outcome == "granted" and not reply.document and reasons.AUTOMATIC.name in reply.reasons
 
 
-def is_reserved(settings: UnattendedSettings | None, reply: Reply, day: date) -> bool:
+def is_reserved(settings: UnattendedSettings | None, reply: ResponseDocument, day: date) -> bool:
     """Return whether the gateway settles this approval on a day in UTC, so that staff must not transfer its amount."""
     return (
         settings is not None

@@ -24,7 +24,7 @@ from consilium.applications.claims.formats.fhir_patients import named_patient
 from consilium.applications.claims.formats.fhir_payments import remittance_of
 from consilium.applications.claims.formats.fhir_resource import Resource
 from consilium.applications.claims.formats.input_items import InputItems
-from consilium.applications.claims.model.documents import Bill, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, ResponseDocument
 from consilium.applications.claims.routes import fhir_answers as answers
 from consilium.applications.claims.routes.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.routes.claim_views import (
@@ -63,7 +63,7 @@ async def submit_responses(context: Context, request: Request) -> Response:
     """Record the decisions of the payer's own system."""
     office = await office_of(context)
 
-    async def answer(parsed: tuple[Reply, Resource]) -> KnownClaim:
+    async def answer(parsed: tuple[ResponseDocument, Resource]) -> KnownClaim:
         reply, claim = await match_claim(office, parsed)
         await claim_for(context, office, claim.id.hex())
         return await office.paying.answer(reply, claim)
@@ -141,7 +141,7 @@ async def explain_patient(context: Context, request: Request) -> Response:
     return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient_id])
 
 
-async def _submit(context: Context, service: ClaimsService, bill: Bill) -> KnownClaim:
+async def _submit(context: Context, service: ClaimsService, bill: ClaimDocument) -> KnownClaim:
     office = service.office
     if not bill.names:  # Its content then identifies the claim, so that a repeated request finds it.
         name = f"{parsers.CLAIM}|{hashlib.sha256(bill.document).hexdigest()[:20].upper()}"
@@ -163,7 +163,7 @@ async def _submit(context: Context, service: ClaimsService, bill: Bill) -> Known
             return await office.billing.submit(bill, card=card)
 
 
-async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCover]:
+async def _with_card(office: ClaimsContext, bill: ClaimDocument) -> tuple[ClaimDocument, KnownCover]:
     """Find a document's registered card by its coverage's identifier, or else by the member id."""
     related_records = await office.book.related_records(bill, office.session.identity)
     member_ids = [] if related_records.covers else claimed_member_ids(bill)

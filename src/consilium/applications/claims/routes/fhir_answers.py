@@ -21,7 +21,7 @@ from consilium.applications.claims.errors import BAD_DOCUMENT
 from consilium.applications.claims.formats.fhir_export import write_explanation, write_reply
 from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.formats.fhir_resource import resource_in
-from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.model.documents import ResponseDocument
 from consilium.applications.claims.workflows.members import is_final
 from consilium.applications.claims.workflows.payer_match import institution_names
 from consilium.formats import Json, lean, strict
@@ -180,12 +180,12 @@ async def explanations(office: ClaimsContext, claims: Sequence[KnownClaim]) -> l
     return resources
 
 
-def _current_reply(status: ClaimStatus) -> Reply:
+def _current_reply(status: ClaimStatus) -> ResponseDocument:
     claim, state = status
     if claim.reply is not None:
         return claim.reply.reply
     bill = claim.text.bill
-    pending_reply = Reply(
+    pending_reply = ResponseDocument(
         document=b"",
         names=(f"ClaimResponse|{claim.id.hex()}",),
         claim=bill.names,

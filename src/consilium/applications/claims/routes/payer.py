@@ -19,7 +19,7 @@ from consilium.applications.claims.formats.fhir import read_covers
 from consilium.applications.claims.formats.fhir_builders import reference
 from consilium.applications.claims.formats.fhir_coverages import written_member_ids
 from consilium.applications.claims.model import plan_review
-from consilium.applications.claims.model.documents import Reply, Word
+from consilium.applications.claims.model.documents import ResponseDocument, Word
 from consilium.applications.claims.model.totals import in_words
 from consilium.applications.claims.routes.access import ADJUDICATE, COVER, PAY, READ
 from consilium.applications.claims.routes.claim_views import (
@@ -239,7 +239,7 @@ async def payments_response(
     return Response(payments, patients=sorted(set(patients_by_claim.values())))
 
 
-def _limit_approval(reply: Reply, amount: str) -> Reply:
+def _limit_approval(reply: ResponseDocument, amount: str) -> ResponseDocument:
     """Reduce a full approval to `amount`, which is allocated to the lines in order. The patient owes nothing."""
     try:
         total = money.minor_units(amount, money.digits_of(reply.currency), by_program=True)

@@ -9,7 +9,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from consilium.applications.claims.model.adjudication import Plan
-from consilium.applications.claims.model.documents import Bill, Cover, Insurance, Line
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument, Insurance, Line
 from consilium.applications.claims.tests.terms_fixtures import plan
 
 DAY = date(2026, 3, 2)
@@ -21,7 +21,7 @@ def line(service: str = "VISIT", net: int = 12_000, **other: Any) -> Line:
     return Line(**known | other)
 
 
-def bill(*lines: Line, authorisations: tuple[str, ...] = (), **other: Any) -> Bill:
+def bill(*lines: Line, authorisations: tuple[str, ...] = (), **other: Any) -> ClaimDocument:
     """A claim for these lines, numbered from 1."""
     lines = tuple(msgspec.structs.replace(one, number=at) for at, one in enumerate(lines or (line(),), 1))
     known: dict[str, Any] = {
@@ -38,10 +38,10 @@ def bill(*lines: Line, authorisations: tuple[str, ...] = (), **other: Any) -> Bi
         "total": sum(one.net for one in lines),
         "insurance": (Insurance(coverage=("Coverage|1",), is_this=True, authorisations=authorisations),),
     }
-    return Bill(**known | other)
+    return ClaimDocument(**known | other)
 
 
-def cover(**other: Any) -> Cover:
+def cover(**other: Any) -> CoverageDocument:
     known: dict[str, Any] = {
         "document": b"{}",
         "names": ("Coverage|1",),
@@ -50,7 +50,7 @@ def cover(**other: Any) -> Cover:
         "first_day": date(2026, 1, 1),
         "last_day": date(2026, 12, 31),
     }
-    return Cover(**known | other)
+    return CoverageDocument(**known | other)
 
 
 sums = st.integers(0, 100_000)

@@ -16,7 +16,13 @@ from typing import Any, Final, Literal, NamedTuple
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import Entry, Used
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    Decided,
+    Paid,
+    Remittance,
+    ResponseDocument,
+)
 from consilium.applications.claims.model.nullifiers import marked
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, signed
 from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
@@ -266,7 +272,9 @@ class Region:
 
         self._at(_day(self.world.time_ms) + timedelta(self.chance.randrange(1, 20)), answer)
 
-    async def _sent(self, patient: Patient, clinic: Wallet, card: Card, asked: Bill, **other: Any) -> bytes:
+    async def _sent(
+        self, patient: Patient, clinic: Wallet, card: Card, asked: ClaimDocument, **other: Any
+    ) -> bytes:
         proofs = marked(clinic, self.world.chain_id, patient.person, asked) if asked.use == "claim" else ()
         number = patient.next_number(card, clinic)
         view = card.at(clinic.point)
@@ -280,11 +288,11 @@ class Region:
         )
 
     async def _answer(
-        self, clinic: Wallet, card: Card, claim: bytes, asked: Bill, units: Sequence[int]
+        self, clinic: Wallet, card: Card, claim: bytes, asked: ClaimDocument, units: Sequence[int]
     ) -> None:
         payer = next(one for one in PAYERS if one.identity == card.payer)
         lines = tuple(Decided(number=one.number, allowed=one.net, paid=one.net) for one in asked.lines)
-        reply = Reply(
+        reply = ResponseDocument(
             document=b"", names=(), claim=asked.names, outcome="granted", currency="USD", lines=lines
         )
         said = signed(payer, self.world.chain_id, claim, reply)

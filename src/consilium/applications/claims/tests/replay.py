@@ -23,12 +23,12 @@ from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.documents import (
-    Bill,
-    Cover,
+    ClaimDocument,
+    CoverageDocument,
     Insurance,
     Names,
     Remittance,
-    Reply,
+    ResponseDocument,
     same,
 )
 from consilium.applications.claims.tests.readers import read_answer, read_remittances
@@ -140,13 +140,13 @@ class Replay(Adapter):
             await self._pay(story, remittance, by)
         return None
 
-    async def _cover(self, story: Story, cover: Cover, by: str | None) -> None:
+    async def _cover(self, story: Story, cover: CoverageDocument, by: str | None) -> None:
         payer = self._parties.payer(by or self._parties.meant(cover.payer, PAYER))
         card = await payer.cover(cover, person_of(story.name, cover.patient[0]))
         for one in self._parties.providers.values():
             await one.register_card(card.shown)
 
-    async def _submit(self, story: Story, bill: Bill, by: str | None, *, is_alone: bool) -> None:
+    async def _submit(self, story: Story, bill: ClaimDocument, by: str | None, *, is_alone: bool) -> None:
         desk = self._parties.provider(by or self._parties.meant(bill.provider, PROVIDER))
         if bill.cancelled:
             await desk.void(story.claim(bill.names))
@@ -159,13 +159,15 @@ class Replay(Adapter):
         story.names[known.id] = names
         await self._parties.payer(self._parties.name(known.payer)).read(known.id)
 
-    async def _by_itself(self, story: Story, bill: Bill) -> Bill:
+    async def _by_itself(self, story: Story, bill: ClaimDocument) -> ClaimDocument:
         """A published example, with a coverage of its own and without what it does not bring along. Several cases have
         the same one, and each is about another patient: so all that names it is this case's."""
         story.facts["total"] = _number(bill.total, bill.currency)
         of_case = (f"{story.name} {len(story.claims)}",)
         await self._cover(
-            story, Cover(document=b"", names=of_case, patient=bill.patient, payer=bill.payer), PAYER
+            story,
+            CoverageDocument(document=b"", names=of_case, patient=bill.patient, payer=bill.payer),
+            PAYER,
         )
         return replace(
             bill,
@@ -174,7 +176,7 @@ class Replay(Adapter):
             insurance=(Insurance(coverage=of_case, is_this=True),),
         )
 
-    async def _answer(self, story: Story, reply: Reply, by: str | None, *, is_alone: bool) -> None:
+    async def _answer(self, story: Story, reply: ResponseDocument, by: str | None, *, is_alone: bool) -> None:
         story.facts |= _facts_of(reply) if not story.is_large else {}
         if is_alone and story.claim_or_none(reply.claim) is None:
             totals.require_reply(None, reply)
@@ -280,7 +282,7 @@ def _payment_by_itself(story: Story, step: Step) -> None:
         totals.require_remittance(one)
 
 
-def _facts_of(reply: Reply) -> dict[str, Any]:
+def _facts_of(reply: ResponseDocument) -> dict[str, Any]:
     """What a published answer says by itself."""
     return {
         "authorisation": reply.number,

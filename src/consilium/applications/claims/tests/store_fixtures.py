@@ -7,7 +7,7 @@ from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.database.schema import SCHEMA as SCHEMA
 from consilium.applications.claims.database.store import ImportedHistory, KnownClaim, KnownCover, KnownPayment
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Paid, Remittance, Reply
+from consilium.applications.claims.model.documents import Paid, Remittance, ResponseDocument
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
 from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.client import Wallet
@@ -24,7 +24,7 @@ COVER = KnownCover(
 BILL = bill(
     line("DIALYSIS"), document=b"renal failure", names=("Claim|c-1",), numbers=("urn:a|b|number-4711",)
 )
-REPLY = Reply(
+REPLY = ResponseDocument(
     document=b"approved", names=("Reply|r-1",), claim=(), outcome="granted", currency="USD", lines=()
 )
 CLAIM = KnownClaim(b"the claim's id..", CARD.look, CLINIC, PAYER, 0, BillText(BILL, ()), None)

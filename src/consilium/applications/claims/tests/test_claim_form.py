@@ -14,7 +14,7 @@ from consilium.appkit import RouteError
 from consilium.applications.claims import client
 from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.formats.fhir_explanation import original
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 from consilium.applications.claims.routes.desk.claim_form import (
     CPT,
     ClaimForm,
@@ -47,7 +47,9 @@ async def there(tmp_path: Path) -> AsyncIterator[Town]:
         yield found
 
 
-async def built(there: Town, *lines: FormLine, corrected: KnownClaim | None = None, **form: Any) -> Bill:
+async def built(
+    there: Town, *lines: FormLine, corrected: KnownClaim | None = None, **form: Any
+) -> ClaimDocument:
     known = await there.clinic.register_card(there.cards[PLAN].shown)
     plan = await there.clinic.plans.on(known.text.plan, TODAY)
     header = Header(there.sessions[CLINIC].identity, "F-1", TODAY)

@@ -15,7 +15,7 @@ from consilium.applications.claims import client
 from consilium.applications.claims.cli.payer_transfer import app
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Decided, Reply
+from consilium.applications.claims.model.documents import Decided, ResponseDocument
 from consilium.applications.claims.model.private_data import BillText, CoverText, signed
 from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.client import wallet as wallets
@@ -31,7 +31,7 @@ LATER = Card(NEW.identity, b"\x80 pat's new card")
 PERSON = b"pat, to everyone"
 BY_NEW = ("--wallet", "new.wallet", "--book", "new.sqlite")
 PHYSIO = bill(line("PHYSIO", units=Decimal(10)), use="standard", document=b"")
-REPLY = Reply(
+REPLY = ResponseDocument(
     document=b"",
     names=(),
     claim=PHYSIO.names,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.model import cards
-from consilium.applications.claims.model.documents import Bill, Insurance
+from consilium.applications.claims.model.documents import ClaimDocument, Insurance
 from consilium.applications.claims.model.private_data import CoverText
 from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.applications.claims.workflows import coverage_match
@@ -29,7 +29,7 @@ def known(*names: str, patient: str = PAT, **other: Any) -> KnownCover:
     return KnownCover(None, card.shown.to(CLINIC, card.point), 0, text)
 
 
-def asked(*coverage: str, patient: str = "Patient|77", day: date = date(2026, 3, 2)) -> Bill:
+def asked(*coverage: str, patient: str = "Patient|77", day: date = date(2026, 3, 2)) -> ClaimDocument:
     said = bill(line("VISIT", first_day=day))
     return replace(
         said, patient=(patient,), payer=(), insurance=(Insurance(coverage=coverage, is_this=True),)

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from consilium.applications.claims.model.adjudication import Plan, decide, used
-from consilium.applications.claims.model.documents import Cover
+from consilium.applications.claims.model.documents import CoverageDocument
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.plan_fixtures import SERVICE, bill, cover, line
 from consilium.applications.claims.tests.readers import read_answer, read_answers
@@ -45,7 +45,7 @@ def request(*codes: str, **other: Any) -> bytes:
 
 def asked(
     raw: bytes,
-    covering: Cover | None,
+    covering: CoverageDocument | None,
     plan: Plan | None = PLAN,
     zone: str = "UTC",
     now_ms: int = NOW_MS,

@@ -17,12 +17,12 @@ from hypothesis import given, strategies as st
 from consilium.applications.claims.contract import LINES_MAX
 from consilium.applications.claims.formats import fhir, fhir_resource
 from consilium.applications.claims.model.documents import (
-    Bill,
-    Cover,
+    ClaimDocument,
+    CoverageDocument,
     Insurance,
     Line,
     Remittance,
-    Reply,
+    ResponseDocument,
     same,
 )
 from consilium.applications.claims.tests.readers import read_remittances
@@ -52,15 +52,15 @@ from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 
 
-def bill(value: Json) -> Bill:
+def bill(value: Json) -> ClaimDocument:
     (found,) = fhir.read_bills(raw(value))
-    assert codec.fits(codec.encode(found), Bill)
+    assert codec.fits(codec.encode(found), ClaimDocument)
     return found
 
 
-def reply(value: Json) -> Reply:
+def reply(value: Json) -> ResponseDocument:
     (found,) = fhir.read_replies(raw(value))
-    assert codec.fits(codec.encode(found), Reply)
+    assert codec.fits(codec.encode(found), ResponseDocument)
     return found
 
 
@@ -70,9 +70,9 @@ def remittance(value: Any) -> Remittance:
     return found
 
 
-def cover(value: Json) -> Cover:
+def cover(value: Json) -> CoverageDocument:
     (found,) = fhir.read_covers(raw(value))
-    assert codec.fits(codec.encode(found), Cover)
+    assert codec.fits(codec.encode(found), CoverageDocument)
     return found
 
 
@@ -455,7 +455,7 @@ def reference(names: Sequence[str]) -> Json:
     return {"identifier": {"system": system, "value": value}}
 
 
-def as_claim(one: Bill) -> Json:
+def as_claim(one: ClaimDocument) -> Json:
     """How a provider's system would write it."""
     digits = 0 if one.currency == "JPY" else 2
     items = [
@@ -494,7 +494,7 @@ def as_claim(one: Bill) -> Json:
 def test_a_claim_round_trips_through_fhir(
     billed: tuple[Line, ...], currency: str, numbers: tuple[str, ...], parties: Any, day: date, total: int
 ) -> None:
-    expected = Bill(
+    expected = ClaimDocument(
         document=b"",
         names=("Claim|claim", *numbers),
         numbers=numbers,

@@ -21,7 +21,14 @@ from consilium.applications.claims.formats.fhir_export import (
 )
 from consilium.applications.claims.model import totals as sums
 from consilium.applications.claims.model.adjudication import Plan, decide
-from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply, same
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    Decided,
+    Paid,
+    Remittance,
+    ResponseDocument,
+    same,
+)
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.plan_fixtures import DAY, any_plan, bill, bills, cover, line
 from consilium.applications.claims.tests.readers import read_remittances
@@ -67,7 +74,7 @@ CLAIM = {
 }
 
 
-def read_again(raw: bytes) -> Reply:
+def read_again(raw: bytes) -> ResponseDocument:
     """An answer that was written, if it is valid."""
     findings = check_resource(read_json(raw, 64, 100_000))
     assert (findings.faults, findings.remarks) == ([], [])
@@ -75,7 +82,7 @@ def read_again(raw: bytes) -> Reply:
     return reply
 
 
-def differing(one: Reply, other: Reply) -> dict[str, Any]:
+def differing(one: ResponseDocument, other: ResponseDocument) -> dict[str, Any]:
     """What two answers say otherwise. A thing has more names than can be written."""
     found = {
         name: (getattr(one, name), getattr(other, name))
@@ -87,7 +94,7 @@ def differing(one: Reply, other: Reply) -> dict[str, Any]:
     }
 
 
-def answer(asked: Bill, **other: Any) -> Reply:
+def answer(asked: ClaimDocument, **other: Any) -> ResponseDocument:
     """The payer's, as it is sent."""
     reply = decide(PLAN, cover(), asked, **other)
     return replace(reply, names=("https://payer.example|R1",), written=DAY)
@@ -104,7 +111,7 @@ def test_a_response_round_trips_as_both_claim_response_and_explanation_of_benefi
 
 @pytest.mark.integration
 @given(any_plan(), bills)
-def test_amounts_round_trip_through_both_response_formats(terms: Plan, asked: Bill) -> None:
+def test_amounts_round_trip_through_both_response_formats(terms: Plan, asked: ClaimDocument) -> None:
     reply = decide(terms, cover(last_day=None), asked)
     for written in (write_reply(asked, reply), write_explanation(asked, reply)):
         back = read_again(written)
@@ -136,7 +143,7 @@ def test_an_exported_authorisation_has_a_review_action_code_for_each_service(rev
 
 def test_a_response_without_lines_exports_its_reasons() -> None:
     for outcome in ("denied", "failed", "pended"):
-        reply = Reply(
+        reply = ResponseDocument(
             document=b"",
             names=(),
             claim=("Claim|c1",),

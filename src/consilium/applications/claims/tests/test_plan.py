@@ -21,7 +21,7 @@ from consilium.applications.claims.model.adjudication import (
     last_day_to_bill,
     used,
 )
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply, same
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, Line, ResponseDocument, same
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.model.totals import require_reply
 from consilium.applications.claims.tests.plan_fixtures import (
@@ -43,7 +43,7 @@ def whys(answer: Decided) -> list[str]:
     return [reasons.REASONS[one].code for one in answer.reasons]
 
 
-def said(reply: Reply, at: int = 0) -> tuple[int | None, int | None, list[str]]:
+def said(reply: ResponseDocument, at: int = 0) -> tuple[int | None, int | None, list[str]]:
     """What payer and patient pay of a line, and why."""
     answer = reply.lines[at]
     return answer.paid, answer.patient_pays, whys(answer)
@@ -233,12 +233,12 @@ def test_a_service_that_needs_authorisation_is_pended_until_reviewed() -> None:
 @pytest.mark.integration
 @given(any_plan(), st.lists(bills, min_size=1, max_size=4), st.randoms())
 def test_adjudication_is_deterministic_and_its_amounts_add_up(
-    terms: Plan, claims: list[Bill], chance: Any
+    terms: Plan, claims: list[ClaimDocument], chance: Any
 ) -> None:
     before: list[Used] = []
     for one in claims:
         reply = decide(terms, cover(last_day=None), one, before)
-        assert codec.decode(codec.encode(reply), Reply, 1 << 20) == reply
+        assert codec.decode(codec.encode(reply), ResponseDocument, 1 << 20) == reply
         require_reply(one, reply)
         shuffled = chance.sample(before, len(before))
         turned = [msgspec.structs.replace(line, service=line.service[::-1]) for line in one.lines]
@@ -259,7 +259,9 @@ def test_adjudication_is_deterministic_and_its_amounts_add_up(
 
 @pytest.mark.integration
 @given(any_plan(), any_plan(), bills)
-def test_two_payers_pay_no_more_than_the_first_one_accepts(one: Plan, other: Plan, asked: Bill) -> None:
+def test_two_payers_pay_no_more_than_the_first_one_accepts(
+    one: Plan, other: Plan, asked: ClaimDocument
+) -> None:
     first = decide(one, cover(last_day=None), asked)
     second = decide(other, cover(last_day=None), asked, earlier=[first])
     require_reply(asked, second, [first])

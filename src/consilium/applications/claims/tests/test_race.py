@@ -13,7 +13,7 @@ from consilium.applications.claims import client
 from consilium.applications.claims.client import Keep, Unfinished
 from consilium.applications.claims.contract import Entry
 from consilium.applications.claims.model import cards
-from consilium.applications.claims.model.documents import Paid, Remittance, Reply
+from consilium.applications.claims.model.documents import Paid, Remittance, ResponseDocument
 from consilium.applications.claims.model.nullifiers import marked
 from consilium.applications.claims.model.private_data import BillText, PaymentText, signed
 from consilium.applications.claims.tests.plan_fixtures import bill, line
@@ -52,7 +52,9 @@ async def test_a_service_is_billed_once_and_a_claim_is_paid_once() -> None:
         asked = bill(line("LAB", first_day=today))
         text = BillText(asked, marked(clinic, cluster.genesis.chain_id, PERSON, asked))
         granted = await client.submit(cluster.session(0), card, text, number=0)
-        reply = Reply(document=b"", names=(), claim=asked.names, outcome="granted", currency="USD", lines=())
+        reply = ResponseDocument(
+            document=b"", names=(), claim=asked.names, outcome="granted", currency="USD", lines=()
+        )
         said = signed(payer, cluster.genesis.chain_id, granted, reply)
         await cluster.wait_level()  # Each client rehearses its operation at its own node.
         await client.answer(cluster.session(1), card, granted, said)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from consilium.applications.claims.model.adjudication import PlanAccumulators, decide, used
 from consilium.applications.claims.model.cost_sharing import CostShares, shares_of
-from consilium.applications.claims.model.documents import Decided, PlacedLine, Reply
+from consilium.applications.claims.model.documents import Decided, PlacedLine, ResponseDocument
 from consilium.applications.claims.model.totals import require_reply
 from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.applications.claims.tests.terms_fixtures import plan
@@ -134,7 +134,9 @@ def first_reply(billed_services):
         for number, (allowed, paid) in enumerate(map(first_payment, billed_services), 1)
     )
     totals = {name: sum(getattr(decision, name) for decision in lines) for name in ("allowed", "paid")}
-    return Reply(document=b"", names=(), claim=(), outcome="granted", currency="USD", lines=lines, **totals)
+    return ResponseDocument(
+        document=b"", names=(), claim=(), outcome="granted", currency="USD", lines=lines, **totals
+    )
 
 
 @pytest.mark.integration
@@ -167,7 +169,7 @@ def test_random_claims_voids_and_corrections_agree_with_the_reference(
             (decision.paid, decision.patient_pays, list(shares_of(decision) or CostShares()))
             for decision in reply.lines
         ] == [(row["paid"], row["owed"], row["shares"]) for row in rows]
-        standing_claims.append((claim, codec.decode(codec.encode(reply), Reply, 1 << 20), rows))
+        standing_claims.append((claim, codec.decode(codec.encode(reply), ResponseDocument, 1 << 20), rows))
 
 
 def as_released(reply):

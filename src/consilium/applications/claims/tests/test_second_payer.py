@@ -12,7 +12,7 @@ from consilium.applications.claims.formats import fhir, x12
 from consilium.applications.claims.formats.fhir_export import write_reply
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.cost_sharing import CostShares, shares_of
-from consilium.applications.claims.model.documents import Decided, Reply
+from consilium.applications.claims.model.documents import Decided, ResponseDocument
 from consilium.applications.claims.model.prior_payments import PriorPayment, prior_payments
 from consilium.applications.claims.routes.edi import remittances_in, remittances_out
 from consilium.applications.claims.routes.edi.exchange import Exchange
@@ -126,7 +126,7 @@ async def test_a_secondary_claim_without_the_first_payment_is_held(town):
 
 def test_a_third_payer_deducts_both_payments_even_if_one_states_only_totals():
     claim = bill(line(net=100_00), line(net=300_00))
-    reply = Reply(document=b"", names=(), claim=(), outcome="granted", currency="USD", lines=())
+    reply = ResponseDocument(document=b"", names=(), claim=(), outcome="granted", currency="USD", lines=())
     first = replace(reply, allowed=200_00, paid=100_00)
     second = replace(reply, lines=(Decided(number=1, paid=5_00), Decided(number=2, paid=70_00)))
     assert prior_payments(claim, [first, second]) == {

@@ -12,7 +12,13 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.applications.claims.formats import fhir
-from consilium.applications.claims.model.documents import Bill, Names, Remittance, Reply, same
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    Names,
+    Remittance,
+    ResponseDocument,
+    same,
+)
 from consilium.applications.claims.model.totals import (
     payable,
     require_bill,
@@ -37,11 +43,11 @@ from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 
 
-def bill(*items: Json, **other: Any) -> Bill:
+def bill(*items: Json, **other: Any) -> ClaimDocument:
     return fhir.read_bills(raw(claim(*items, **other)))[0]
 
 
-def reply(*items: Json, **other: Any) -> Reply:
+def reply(*items: Json, **other: Any) -> ResponseDocument:
     return fhir.read_replies(raw(answer(*items, **other)))[0]
 
 
@@ -179,7 +185,7 @@ def test_a_denial_has_a_reason() -> None:
 
 
 def test_a_denied_authorisation_needs_a_reason_from_2026() -> None:
-    def denied(year: int) -> Reply:
+    def denied(year: int) -> ResponseDocument:
         return reply(reviewed(1, "A3"), use="preauthorization", created=f"{year}-05-02")
 
     require_reply(None, denied(2025))
@@ -257,8 +263,8 @@ class Reader:
     """Whoever has all documents of a case."""
 
     def __init__(self) -> None:
-        self.bills: list[Bill] = []
-        self.replies: list[Reply] = []
+        self.bills: list[ClaimDocument] = []
+        self.replies: list[ResponseDocument] = []
 
     def why(self, document: bytes) -> str | None:
         """Why a document is refused for its sums or reasons."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import decide, patient_pays
-from consilium.applications.claims.model.documents import Bill, Decided, Insurance, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, Decided, Insurance, ResponseDocument
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.applications.claims.tests.words_fixtures import SENT_MS, state
@@ -21,7 +21,9 @@ from consilium.contracts.kernel.calendar import DAY_MS
 PLAN = examples()["employer"]
 
 
-def told(asked: Bill, at: Claim, reply: Reply | None = None, days: int = 0, **other: Any) -> list[str]:
+def told(
+    asked: ClaimDocument, at: Claim, reply: ResponseDocument | None = None, days: int = 0, **other: Any
+) -> list[str]:
     """What a patient reads so many days after it was sent, but for how a claim begins."""
     now_ms = SENT_MS + days * DAY_MS
     return list(

@@ -67,7 +67,7 @@ from consilium.applications.claims.model.adjudication import Plan, Used as Spent
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import PresentedCard, ProviderView
 from consilium.applications.claims.model.documents import (
-    Bill,
+    ClaimDocument,
     Insurance,
     Line,
     Names,
@@ -146,7 +146,7 @@ class Billing:
 
     async def submit(
         self,
-        bill: Bill,
+        bill: ClaimDocument,
         *,
         evidence: Evidence | None = None,
         handed: Slip | None = None,
@@ -256,7 +256,7 @@ class Billing:
 
     # --- a claim's prerequisites --------------------------------------------------------------------------------------
 
-    async def _checked_cover(self, related_records: RelatedRecords, bill: Bill) -> KnownCover:
+    async def _checked_cover(self, related_records: RelatedRecords, bill: ClaimDocument) -> KnownCover:
         """Return the latest version of the claim's coverage, after checking that it covers the patient and dates."""
         known_cover = await self.latest_cover(
             coverage_match.match_coverage(related_records.covers, related_records.linked, bill)
@@ -267,7 +267,7 @@ class Billing:
         coverage_match.require_covered(known_cover, bill)
         return known_cover
 
-    async def require_patient(self, known_cover: KnownCover, bill: Bill) -> None:
+    async def require_patient(self, known_cover: KnownCover, bill: ClaimDocument) -> None:
         """Check that the claim is about the covered person. Raises Refused `claims.not_covered`.
 
         If the documents have nothing to compare, the claim must refer to the same patient as the earlier claims.
@@ -285,7 +285,7 @@ class Billing:
                 f"the claim's patient, {patient_of(bill)}, is not the covered person, {patient_of(cover)}"
             )
 
-    async def require_time(self, bill: Bill, cover: KnownCover) -> None:
+    async def require_time(self, bill: ClaimDocument, cover: KnownCover) -> None:
         """Check that every billed service has a date that is neither in the future nor past its filing deadline."""
         if bill.use != "claim":
             return
@@ -320,7 +320,7 @@ class Billing:
                 raise BILLED_TO_ANOTHER(detail)
 
     async def _previous_payers(
-        self, bill: Bill
+        self, bill: ClaimDocument
     ) -> tuple[bytes | None, tuple[SignedReply, ...], Evidence | None]:
         """For a secondary claim, return the id of the claim to the previous payer, all previous payers' responses, and
         the attestation that supported the first claim.
@@ -351,7 +351,7 @@ class Billing:
             evidence = evidence or own_claims[-1].text.evidence
         return claim_id, tuple(replies), evidence
 
-    async def _corrected_claim(self, bill: Bill) -> tuple[Corrects | None, Evidence | None]:
+    async def _corrected_claim(self, bill: ClaimDocument) -> tuple[Corrects | None, Evidence | None]:
         """Return a reference to the claim that `bill` corrects, and the supporting attestation that `bill` inherits
         from that claim.
         """
@@ -370,7 +370,9 @@ class Billing:
             -1
         ].text.evidence if has_own_evidence else None
 
-    async def _authorised_units(self, bill: Bill, insurance: Insurance, cover: KnownCover) -> list[Used]:
+    async def _authorised_units(
+        self, bill: ClaimDocument, insurance: Insurance, cover: KnownCover
+    ) -> list[Used]:
         """Return the service units that the claim uses up from the prior authorisations that it cites."""
         if bill.use != "claim" or not insurance.authorisations:
             return []
@@ -491,7 +493,7 @@ def own_view(wallet: Wallet, cover: KnownCover, claim: KnownClaim) -> ProviderVi
     return next((view for view in views if view.claim(claim.number) == claim.id), cover.view)
 
 
-def _sent_before(stored_claim: KnownClaim, bill: Bill) -> KnownClaim:
+def _sent_before(stored_claim: KnownClaim, bill: ClaimDocument) -> KnownClaim:
     """Return the stored claim that has the same identifier or number as `bill`, if their Claim resources are identical.
 
     Other resources in the file may differ. Raises Refused `claims.sent_before`.
@@ -536,7 +538,7 @@ async def used_on(
     ]
 
 
-def as_priced(bill: Bill, plan: Plan | None) -> Bill:
+def as_priced(bill: ClaimDocument, plan: Plan | None) -> ClaimDocument:
     """Return a claim with its places of service if the plan depends on them, and otherwise unchanged."""
     return with_places(bill) if plan is not None and plan.has_places else bill
 
@@ -591,7 +593,7 @@ async def find_claim(database: ClaimsDatabase, search_text: str, institution: by
     raise UNKNOWN_CLAIM(repr(search_text))
 
 
-def units_used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
+def units_used(authorisation: KnownClaim, line: Line, bill: ClaimDocument) -> Used | None:
     """Return the service units that a claim line uses up from a prior authorisation, or None if the authorisation is
     for another service or patient.
     """

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
 from consilium.applications.claims.model.adjudication import covers
-from consilium.applications.claims.model.documents import Bill, Names, differ, same
+from consilium.applications.claims.model.documents import ClaimDocument, Names, differ, same
 from consilium.formats import bounded
 
 
 def match_coverage(
-    candidate_covers: Sequence[KnownCover], linked_codes: Collection[bytes], bill: Bill
+    candidate_covers: Sequence[KnownCover], linked_codes: Collection[bytes], bill: ClaimDocument
 ) -> KnownCover:
     """Choose the claim's coverage among the candidates.
 
@@ -52,7 +52,7 @@ def match_coverage(
     return (covers_in_force or payer_covers)[-1]
 
 
-def require_covered(known_cover: KnownCover, bill: Bill) -> None:
+def require_covered(known_cover: KnownCover, bill: ClaimDocument) -> None:
     """Check that the coverage is in force on all of the claim's dates. Raises Refused `claims.not_covered`."""
     cover = known_cover.text.cover
     for day in _days(bill):
@@ -63,12 +63,12 @@ def require_covered(known_cover: KnownCover, bill: Bill) -> None:
             )
 
 
-def focal_coverage_names(bill: Bill) -> Names:
+def focal_coverage_names(bill: ClaimDocument) -> Names:
     """Return the identifiers of the coverage that this claim bills (`Claim.insurance.focal`)."""
     return next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
 
 
-def as_payer_names(bill: Bill, known_cover: KnownCover) -> Bill:
+def as_payer_names(bill: ClaimDocument, known_cover: KnownCover) -> ClaimDocument:
     """Add to a claim the patient and payer identifiers from the payer's own Coverage resource.
 
     The payer does not know the identifiers that the provider uses.
@@ -81,5 +81,5 @@ def as_payer_names(bill: Bill, known_cover: KnownCover) -> Bill:
     )
 
 
-def _days(bill: Bill) -> list[date]:
+def _days(bill: ClaimDocument) -> list[date]:
     return [day for line in bill.lines for day in (line.first_day, line.last_day) if day is not None]

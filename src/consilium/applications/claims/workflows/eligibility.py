@@ -34,7 +34,16 @@ from consilium.applications.claims.model.adjudication import (
     decide,
     listed_price,
 )
-from consilium.applications.claims.model.documents import Bill, Cover, Currency, Line, Names, Sum, Word, same
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    CoverageDocument,
+    Currency,
+    Line,
+    Names,
+    Sum,
+    Word,
+    same,
+)
 from consilium.applications.claims.model.explanations import day_in_words, explained
 from consilium.applications.claims.model.reasons import NO_PLACE, NOT_NEEDED, SYSTEM
 from consilium.formats import Json, coded, concept, encode_document as encoded, lean
@@ -57,7 +66,7 @@ class Question(codec.Wire, frozen=True, kw_only=True):
     `asked` is the prospective claim, whose prices are optional. The default date is today.
     """
 
-    asked: Bill
+    asked: ClaimDocument
     first_day: date | None = None
     last_day: date | None = None
 
@@ -103,7 +112,7 @@ def read_questions(raw: bytes) -> list[Question]:
 
 def judge(
     request: Question,
-    cover: Cover | None,
+    cover: CoverageDocument | None,
     plan: Plan | None = None,
     earlier_usage: Iterable[Used] = (),
     *,
@@ -213,7 +222,12 @@ def question_of(resource: Resource) -> Question:
 
 
 def _estimate_benefit(
-    request: Question, line: Line, day: date, cover: Cover, plan: Plan, earlier_usage: Sequence[Used]
+    request: Question,
+    line: Line,
+    day: date,
+    cover: CoverageDocument,
+    plan: Plan,
+    earlier_usage: Sequence[Used],
 ) -> Offer:
     """Estimate the benefit for one service alone, assuming that the payer authorises it."""
     service_index = plan.entry_of(line)

@@ -20,7 +20,7 @@ from consilium.applications.claims.database.store import KnownClaim, KnownCover,
 from consilium.applications.claims.errors import NUMBER_TAKEN, UNKNOWN_CARD, UNKNOWN_CLAIM
 from consilium.applications.claims.formats import x12_names
 from consilium.applications.claims.formats.fhir import read_bills
-from consilium.applications.claims.model.documents import Bill, Insurance, Related, spellings
+from consilium.applications.claims.model.documents import ClaimDocument, Insurance, Related, spellings
 from consilium.applications.claims.workflows.billing import Billing, called, finish
 from consilium.applications.claims.workflows.members import is_final
 from consilium.formats import bounded, strict
@@ -171,7 +171,7 @@ async def _claim_to_void(
 
 
 async def _corrected_claim(
-    billing: Billing, queued_claim: QueuedClaim, bill: Bill, same_number_claims: Sequence[KnownClaim]
+    billing: Billing, queued_claim: QueuedClaim, bill: ClaimDocument, same_number_claims: Sequence[KnownClaim]
 ) -> Related | None:
     """Return the claim that this one replaces, or the denied claim with the same number that it resubmits."""
     if queued_claim.action == "interim" or (
@@ -201,7 +201,7 @@ def _unknown_original(queued_claim: QueuedClaim, match_count: int) -> Refused:
     return UNKNOWN_CLAIM(f"{match_count or 'no'} current claims of this member have the number {number}")
 
 
-async def _earlier_payers(billing: Billing, card: KnownCover, bill: Bill) -> list[Insurance]:
+async def _earlier_payers(billing: Billing, card: KnownCover, bill: ClaimDocument) -> list[Insurance]:
     """Return the network's payers that have decided the services of a secondary claim, in order."""
     if not x12_names.reports_prior_payment(bill):
         return []
@@ -224,5 +224,5 @@ async def _earlier_payers(billing: Billing, card: KnownCover, bill: Bill) -> lis
     ]
 
 
-def _services(bill: Bill) -> set[tuple[str, object]]:
+def _services(bill: ClaimDocument) -> set[tuple[str, object]]:
     return {(code, line.first_day) for line in bill.lines for code in spellings(line.service)}

@@ -62,11 +62,11 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.cost_sharing import billed_details
 from consilium.applications.claims.model.documents import (
     WORD_CHARS_MAX,
-    Cover,
+    CoverageDocument,
     Names,
     Paid,
     Remittance,
-    Reply,
+    ResponseDocument,
     differ,
     is_replaced,
     same,
@@ -138,7 +138,7 @@ class PayerService:
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 
-    async def cover(self, cover: Cover, person: bytes, plan: bytes | None = None) -> Card:
+    async def cover(self, cover: CoverageDocument, person: bytes, plan: bytes | None = None) -> Card:
         """Create a coverage and return its member card. A new document for a known coverage becomes its next version.
 
         Args:
@@ -224,7 +224,9 @@ class PayerService:
 
     # --- adjudication -------------------------------------------------------------------------------------------------
 
-    async def answer(self, reply: Reply, claim: KnownClaim | None = None, *, reason: str = "") -> KnownClaim:
+    async def answer(
+        self, reply: ResponseDocument, claim: KnownClaim | None = None, *, reason: str = ""
+    ) -> KnownClaim:
         """Submit the response to a claim or an appeal. If `claim` is None, the response's reference identifies it.
 
         Approving a suspected duplicate needs the reviewer's `reason`, which becomes part of the signed response.
@@ -277,7 +279,9 @@ class PayerService:
         await self.book.keep_unless_erased(answered_claim)
         return answered_claim
 
-    async def decide(self, claim: KnownClaim, *, reviewed: bool = False, is_distinct: bool = False) -> Reply:
+    async def decide(
+        self, claim: KnownClaim, *, reviewed: bool = False, is_distinct: bool = False
+    ) -> ResponseDocument:
         """Adjudicate a claim under its plan without submitting the result. Raises Refused `claims.no_plan`.
 
         A service that needs authorisation is pended unless `reviewed` is set, or it meets a criterion and is neither a
@@ -521,7 +525,7 @@ class PayerService:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    async def _terms(self, cover: KnownCover, state: contract.Claim | None) -> Cover:
+    async def _terms(self, cover: KnownCover, state: contract.Claim | None) -> CoverageDocument:
         """Return the coverage terms that apply to a claim.
 
         If the claim was submitted before its card was replaced, the terms of the new card apply.
@@ -618,13 +622,13 @@ def review_reason(text: str) -> str:
     return reason
 
 
-def _is_repeated(reply: Reply, stored_reply: Reply) -> bool:
+def _is_repeated(reply: ResponseDocument, stored_reply: ResponseDocument) -> bool:
     """Return whether a response equals the stored one, in which an earlier release recorded no cost shares."""
     lines = tuple(replace(line, details=billed_details(line)) for line in reply.lines)
     return stored_reply in (reply, replace(reply, lines=lines))
 
 
-def _approval_upheld(approval: Reply, denial: Reply) -> Reply:
+def _approval_upheld(approval: ResponseDocument, denial: ResponseDocument) -> ResponseDocument:
     """Return the response to a failed appeal against an approval: the same amounts, with the denial's reasons."""
     denial_reasons = (*denial.reasons, *(reason for line in denial.lines for reason in line.reasons))
     return replace(approval, reasons=bounded((*denial_reasons, *approval.reasons)))
@@ -637,7 +641,9 @@ def _name_of(claim: KnownClaim) -> Names:
     return (f"ClaimResponse|{claim.id.hex()}",)
 
 
-def _cover_content(card: Card, cover: Cover, patient_id: bytes, plan_digest: bytes | None) -> CoverText:
+def _cover_content(
+    card: Card, cover: CoverageDocument, patient_id: bytes, plan_digest: bytes | None
+) -> CoverText:
     return CoverText(patient_id, cover, plan_digest, card.point)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from consilium.appkit import naming
 from consilium.applications.claims.contract import NOT_THE_PAYER
 from consilium.applications.claims.formats.fhir_parties import INSTITUTION, NamedPayer, payer_in
-from consilium.applications.claims.model.documents import Bill, Cover, Reply
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument, ResponseDocument
 from consilium.client import Session, institutions_of
 from consilium.formats import strict
 
@@ -17,7 +17,9 @@ class PayerCheck:
         self._session = session
         self._institutions: dict[bytes, str] | None = None
 
-    async def require(self, document: Bill | Cover | Reply, payer_id: bytes) -> None:
+    async def require(
+        self, document: ClaimDocument | CoverageDocument | ResponseDocument, payer_id: bytes
+    ) -> None:
         """Raise Refused `claims.not_the_payer` if the document names another institution instead of `payer_id`."""
         named_payer = payer_in(document)
         if not (named_payer.identifiers or named_payer.names) or _is_institution(named_payer, payer_id):
@@ -51,7 +53,7 @@ async def institution_names(session: Session) -> dict[bytes, str]:
     }
 
 
-def require_own_coverage(cover: Cover, institution: bytes, alias: str | None) -> None:
+def require_own_coverage(cover: CoverageDocument, institution: bytes, alias: str | None) -> None:
     """Check that a coverage names this institution as its payor.
 
     Raises Refused `claims.not_the_payer` if the payor's name is neither the institution's name nor `alias`. If the

@@ -49,7 +49,7 @@ from consilium.applications.claims.formats.fhir_payer_transfer import (
 from consilium.applications.claims.model.adjudication import day_of
 from consilium.applications.claims.model.authorisations import AuthorisedService, granted, services
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Bill, Names, Reply, is_replaced
+from consilium.applications.claims.model.documents import ClaimDocument, Names, ResponseDocument, is_replaced
 from consilium.applications.claims.model.private_data import HINT_BYTES, hint, hinted
 from consilium.client import (
     CertifiedState,
@@ -229,7 +229,9 @@ def _is_recent(claim: KnownClaim, today: date) -> bool:
     return any(day is None or day >= cutoff_day for day in days)
 
 
-def _with_remaining_units(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
+def _with_remaining_units(
+    bill: ClaimDocument, reply: ResponseDocument, units: Sequence[int]
+) -> ResponseDocument:
     """Return an authorisation response whose lines state the remaining units."""
     remaining_lines = [
         replace(line, units=Decimal(unit_count))

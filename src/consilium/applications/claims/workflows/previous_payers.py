@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from consilium.applications.claims.formats.fhir_prior_payments import attached_reply
 from consilium.applications.claims.formats.x12_names import reports_prior_payment
-from consilium.applications.claims.model.documents import Bill, Reply, same
+from consilium.applications.claims.model.documents import ClaimDocument, ResponseDocument, same
 from consilium.applications.claims.model.prior_payments import prior_payments
 from consilium.applications.claims.model.private_data import BillText
 
@@ -23,7 +23,7 @@ class PreviousPayer(NamedTuple):
     is_signed: bool
 
 
-def earlier_replies(claim_content: BillText) -> list[Reply]:
+def earlier_replies(claim_content: BillText) -> list[ResponseDocument]:
     """Return the signed responses that a claim includes, with the payments that its provider reports."""
     signed_replies = [signed_reply.reply for signed_reply in claim_content.earlier]
     if not reports_prior_payment(claim_content.bill):
@@ -34,12 +34,12 @@ def earlier_replies(claim_content: BillText) -> list[Reply]:
     return max(signed_replies, reported_replies(claim_content.bill), key=len)
 
 
-def payer_rank(bill: Bill) -> int:
+def payer_rank(bill: ClaimDocument) -> int:
     """Return the number of coverages that a claim lists before the one that it bills."""
     return next((rank for rank, insurance in enumerate(bill.insurance) if insurance.is_this), 0)
 
 
-def _with_attached(bill: Bill, signed_replies: list[Reply]) -> list[Reply]:
+def _with_attached(bill: ClaimDocument, signed_replies: list[ResponseDocument]) -> list[ResponseDocument]:
     """Insert the responses of outside payers. An attachment never takes the place of a signed response."""
     replies = list(signed_replies)
     for rank, insurance in enumerate(bill.insurance[: payer_rank(bill)]):

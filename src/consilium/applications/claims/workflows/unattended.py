@@ -20,7 +20,7 @@ from consilium.applications.claims.contract import ANSWERED, ENTRIES_MAX, Claim
 from consilium.applications.claims.database.store import KnownClaim, KnownCover
 from consilium.applications.claims.model import reasons, totals
 from consilium.applications.claims.model.adjudication import Plan, day_of
-from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.model.documents import ResponseDocument
 from consilium.applications.claims.model.reasons import Reason
 from consilium.applications.claims.model.services import EARLIEST_ZONE_LEAD
 from consilium.applications.claims.model.unattended import (
@@ -121,11 +121,13 @@ class UnattendedPayer:
                 raise
             decision = reasons.REVIEW
         day = self._now().date()
-        amount = totals.payable(decision) if isinstance(decision, Reply) and state.use == "claim" else 0
+        amount = (
+            totals.payable(decision) if isinstance(decision, ResponseDocument) and state.use == "claim" else 0
+        )
         # The amount is reserved first, so that a crash can only make the total too high.
         if amount and not await self._reserve(day, amount):
             decision, amount = reasons.REVIEW, 0
-        reply = decision if isinstance(decision, Reply) else _referral(claim, decision, day)
+        reply = decision if isinstance(decision, ResponseDocument) else _referral(claim, decision, day)
         try:
             await self._payer.answer(reply, claim)
         except Refused as refusal:
@@ -140,7 +142,9 @@ class UnattendedPayer:
             return False
         return refusal.code == ANSWERED.code or _is_new((await client.look(self._session, [claim.id]))[0])
 
-    async def _approval(self, claim: KnownClaim, cover: KnownCover, state: Claim) -> Reply | Reason:
+    async def _approval(
+        self, claim: KnownClaim, cover: KnownCover, state: Claim
+    ) -> ResponseDocument | Reason:
         """Return the approval of a clean claim, or else the reason why a person must decide it."""
         bill, reply = claim.text.bill, await self._payer.decide(claim)
         reason = referral_reason(self._settings, bill, reply, (self._now() + EARLIEST_ZONE_LEAD).date())
@@ -204,10 +208,10 @@ def _payment_order(amount_due: AmountDue) -> tuple[bool, bool]:
     return not amount_due.is_recoupment, amount_due.amount == 0
 
 
-def _referral(claim: KnownClaim, reason: Reason, day: date) -> Reply:
+def _referral(claim: KnownClaim, reason: Reason, day: date) -> ResponseDocument:
     """Return the response that leaves a claim to a reviewer. It has no decision on any line."""
     bill = claim.text.bill
-    return Reply(
+    return ResponseDocument(
         document=b"",
         names=(),
         claim=bill.names,

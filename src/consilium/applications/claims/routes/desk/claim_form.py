@@ -28,7 +28,7 @@ from consilium.applications.claims.formats.fhir_parties import institution_refer
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.adjudication import Plan, Service, day_of, listed_price
 from consilium.applications.claims.model.code_patterns import place_name, systems_naming
-from consilium.applications.claims.model.documents import Bill, Line, Word
+from consilium.applications.claims.model.documents import ClaimDocument, Line, Word
 from consilium.applications.claims.model.drafts import MODIFIERS_MAX, VISIT_SYSTEM
 from consilium.applications.claims.workflows.draft_content import CPT, ICD_10_CM
 from consilium.formats import Json, Member, coded, encode_document as encoded, lean, money, parts
@@ -83,7 +83,7 @@ class Header(NamedTuple):
 
 def bill_of(
     form: ClaimForm, header: Header, cover: KnownCover, plan: Plan | None, corrected: KnownClaim | None = None
-) -> Bill:
+) -> ClaimDocument:
     """Build the claim. Raises a RouteError that names the invalid field, such as `lines[0].code`."""
     if "|" in header.number:
         raise _invalid("number", "a claim number cannot contain a vertical bar")
@@ -122,7 +122,7 @@ def require_lines(lines: tuple[FormLine, ...], plan: Plan | None) -> None:
     _items(ClaimForm(lines=lines), plan, None, [])
 
 
-def is_correctable(bill: Bill) -> bool:
+def is_correctable(bill: ClaimDocument) -> bool:
     """Return whether the form can edit a claim's document, which must be FHIR JSON without nested details.
 
     A claim that came as X12 has its source attached, and an edit would contradict that.
@@ -135,7 +135,7 @@ def is_correctable(bill: Bill) -> bool:
     )
 
 
-def diagnoses_of(bill: Bill) -> list[str]:
+def diagnoses_of(bill: ClaimDocument) -> list[str]:
     """Return a claim's diagnosis codes in order."""
     concepts = [
         diagnosis.get("diagnosisCodeableConcept") for diagnosis in parts(original(bill).get("diagnosis"))
@@ -160,7 +160,7 @@ def _new_claim(header: Header, known_cover: KnownCover) -> tuple[Json, Json]:
     return claim, claim
 
 
-def _correction(original_bill: Bill) -> tuple[Json, Json]:
+def _correction(original_bill: ClaimDocument) -> tuple[Json, Json]:
     """Return a copy of a claim's document, and the Claim within it, which now refers to the claim that it corrects."""
     document: Json = {}
     with suppress(ValueError):  # A file with one resource on each line is not one JSON value.
@@ -198,7 +198,9 @@ def _set_diagnoses(claim: Json, codes: tuple[str, ...]) -> None:
         item.pop("diagnosisSequence", None)
 
 
-def _items(form: ClaimForm, plan: Plan | None, original_bill: Bill | None, items: list[Json]) -> list[Json]:
+def _items(
+    form: ClaimForm, plan: Plan | None, original_bill: ClaimDocument | None, items: list[Json]
+) -> list[Json]:
     """Build the claim's items. A corrected line starts from its original item."""
     lines_by_number = {} if original_bill is None else {line.number: line for line in original_bill.lines}
     items_by_number = {

@@ -25,7 +25,7 @@ from consilium.applications.claims.formats.fhir_coverages import is_dependant
 from consilium.applications.claims.formats.fhir_patients import NamedPatient, is_covered_person
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Plan, covers
-from consilium.applications.claims.model.documents import Bill, Line, same
+from consilium.applications.claims.model.documents import ClaimDocument, Line, same
 from consilium.applications.claims.model.drafts import (
     ADOLESCENT_AGE,
     ADULT_AGE,
@@ -86,7 +86,7 @@ class Review:
     coverages: list[KnownCover] = field(default_factory=list)
     coverage: KnownCover | None = None
     plan: Plan | None = None
-    bill: Bill | None = None
+    bill: ClaimDocument | None = None
     problems: list[Problem] = field(default_factory=list)
 
     @property
@@ -342,7 +342,7 @@ def _content_problems(draft: Draft, plan: Plan | None) -> list[Problem]:
     return [*problems, "charge"] if lacks_charge else problems
 
 
-def _build_bill(office: ClaimsContext, review: Review, coverage: KnownCover) -> Bill:
+def _build_bill(office: ClaimsContext, review: Review, coverage: KnownCover) -> ClaimDocument:
     draft, used_numbers = review.draft, {called(status.claim) for status in review.claims}
     number = next(number for number in map(draft.claim_number, count()) if number not in used_numbers)
     if review.action == "secondary":
@@ -361,7 +361,9 @@ def _build_bill(office: ClaimsContext, review: Review, coverage: KnownCover) -> 
     return claim_form.bill_of(form, header, coverage, review.plan, corrected_claim)
 
 
-async def _is_billed_elsewhere(office: ClaimsContext, bill: Bill, other_claims: list[KnownClaim]) -> bool:
+async def _is_billed_elsewhere(
+    office: ClaimsContext, bill: ClaimDocument, other_claims: list[KnownClaim]
+) -> bool:
     """Return whether another active claim has one of the services.
 
     The ledger refuses such a claim too, but it cannot compare the claims of two linked accounts.

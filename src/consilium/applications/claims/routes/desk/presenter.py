@@ -19,7 +19,7 @@ from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import covers, day_of, patient_pays
-from consilium.applications.claims.model.documents import Bill, Reply, is_replaced
+from consilium.applications.claims.model.documents import ClaimDocument, ResponseDocument, is_replaced
 from consilium.applications.claims.model.patient_payments import total_paid
 from consilium.applications.claims.routes.claim_views import readable_claims
 from consilium.applications.claims.routes.desk.claim_form import is_correctable
@@ -161,13 +161,13 @@ def value_of(name: str) -> str:
     return name.rpartition("|")[2]
 
 
-def share_of(bill: Bill, reply: Reply) -> int | None:
+def share_of(bill: ClaimDocument, reply: ResponseDocument) -> int | None:
     """Return the patient's total share, or None if the response does not determine it."""
     shares = [patient_pays(bill, line) for line in reply.lines]
     return sum(share or 0 for share in shares) if shares and None not in shares else None
 
 
-def objections(reply: Reply) -> list[str]:
+def objections(reply: ResponseDocument) -> list[str]:
     """Return why a claim or some of its lines were denied, or why it was pended."""
     claim_reasons = () if reply.outcome == "granted" else reply.reasons
     denied_lines = [line for line in reply.lines if line.denied]

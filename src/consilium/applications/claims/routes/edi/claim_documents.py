@@ -20,7 +20,7 @@ from consilium.applications.claims.errors import BAD_MEMBER
 from consilium.applications.claims.formats import fhir_builders as write, x12, x12_names
 from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_explanation import original
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 from consilium.applications.claims.routes.edi import values
 from consilium.formats import Json, coded, encode_document as encoded, lean, parts
 from consilium.ledger.api import Refused
@@ -93,7 +93,7 @@ def control_of(encoded_content: bytes) -> str:
     return hashlib.sha256(encoded_content).hexdigest()[:CONTROL_CHARS].upper()
 
 
-def attached_x12_claim(bill: Bill) -> KeptClaim | None:
+def attached_x12_claim(bill: ClaimDocument) -> KeptClaim | None:
     """Return the original X12 claim that is attached to a FHIR Claim, or None.
 
     The payer adjudicates the FHIR Claim's items, so an attachment that bills different items is ignored.

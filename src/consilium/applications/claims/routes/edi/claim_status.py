@@ -15,7 +15,7 @@ from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.formats.x12_names import control_number
 from consilium.applications.claims.model import totals
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 from consilium.applications.claims.routes.claim_views import categories_of
 from consilium.applications.claims.routes.edi import statuses, values
 from consilium.applications.claims.routes.edi.exchange import Exchange
@@ -78,7 +78,7 @@ async def _answer(
         ]
     claims_context, card_codes = exchange.office, [known_cover.view.look for known_cover in covers]
 
-    def load_claims(tables: ClaimsTables) -> tuple[list[KnownClaim], list[tuple[QueuedClaim, Bill]]]:
+    def load_claims(tables: ClaimsTables) -> tuple[list[KnownClaim], list[tuple[QueuedClaim, ClaimDocument]]]:
         all_card_codes = list(
             dict.fromkeys(
                 related_code for card_code in card_codes for related_code in tables.card_codes_of(card_code)
@@ -126,7 +126,9 @@ def _payer_numbers(claim: KnownClaim) -> tuple[str, ...]:
     return control_number(claim.text.bill, claim.id), claim.id.hex(), *response_numbers
 
 
-def _matches(inquiry: x12.Tracking, bill: Bill, claim_number: str, payer_numbers: Sequence[str]) -> bool:
+def _matches(
+    inquiry: x12.Tracking, bill: ClaimDocument, claim_number: str, payer_numbers: Sequence[str]
+) -> bool:
     if bill.use != "claim":
         return False
     if requested_payer_number := x12.reference(inquiry.references, "1K"):
@@ -156,7 +158,7 @@ def _of_claim(echo: x12.Tracking, claim_status: ClaimStatus, now: datetime) -> x
     return _tracking(echo, status, control_number(bill, claim.id), called(claim))
 
 
-def _of_queued(echo: x12.Tracking, queued: QueuedClaim, bill: Bill, now: datetime) -> x12.Tracking:
+def _of_queued(echo: x12.Tracking, queued: QueuedClaim, bill: ClaimDocument, now: datetime) -> x12.Tracking:
     code = statuses.RECEIVED
     if queued.error is not None:
         code = statuses.status_of_error(refused_by_others(*queued.error))[0]

@@ -20,7 +20,7 @@ from consilium.applications.claims.errors import NOT_BILLABLE, NUMBER_TAKEN
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.model import totals
-from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.documents import ClaimDocument
 from consilium.applications.claims.routes.claim_views import DUPLICATE_CODES
 from consilium.applications.claims.routes.edi import values
 from consilium.applications.claims.routes.edi.claim_documents import (
@@ -191,7 +191,9 @@ async def _check(
         ]
     )
 
-    def convert(candidate_claim: _Candidate) -> tuple[QueuedClaim, Bill, KnownCover] | Refused | None:
+    def convert(
+        candidate_claim: _Candidate,
+    ) -> tuple[QueuedClaim, ClaimDocument, KnownCover] | Refused | None:
         if candidate_claim.control in voided_controls:
             return NUMBER_TAKEN("this claim was voided; to bill it again, give it a new number")
         if candidate_claim.control in submitted_by_control:
@@ -218,7 +220,7 @@ async def _check(
 
 def _convert(
     candidate_claim: _Candidate, covers: Sequence[KnownCover], created: date, directory: Directory | None
-) -> tuple[QueuedClaim, Bill, KnownCover]:
+) -> tuple[QueuedClaim, ClaimDocument, KnownCover]:
     claim = candidate_claim.kept.claim
     if claim.frequency not in ACTIONS:
         raise NOT_BILLABLE(f"CLM05-3: the frequency {claim.frequency} is not supported; use 1 to 4, 7 or 8")
@@ -249,7 +251,7 @@ def _convert(
 
 
 async def _check_deadline(
-    checker: Billing, queued_claim: QueuedClaim, bill: Bill, known_cover: KnownCover
+    checker: Billing, queued_claim: QueuedClaim, bill: ClaimDocument, known_cover: KnownCover
 ) -> QueuedClaim | Refused:
     try:
         if queued_claim.action != "void":

@@ -15,7 +15,7 @@ from consilium.applications.claims.formats.fhir_coverages import written_member_
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.formats.fhir_resource import Resource, resource_in, words
 from consilium.applications.claims.formats.x12_names import control_number
-from consilium.applications.claims.model.documents import Bill, Cover, Line
+from consilium.applications.claims.model.documents import ClaimDocument, CoverageDocument, Line
 from consilium.applications.claims.routes.edi import values
 from consilium.applications.claims.routes.edi.claim_documents import (
     GENDERS,
@@ -36,7 +36,7 @@ class ReceivedClaim(NamedTuple):
     """A claim with its coverage, and the control number of the claim that it replaces, if any."""
 
     claim: KnownClaim
-    cover: Cover
+    cover: CoverageDocument
     replaces: str = ""
     is_voided: bool = False
 
@@ -80,7 +80,7 @@ def claim_batch(
     return x12.ClaimBatch(header=header, submitter=submitter, receiver=receiver, levels=levels)
 
 
-def member_party(bill: Bill, cover: Cover | None, role: str) -> x12.Party:
+def member_party(bill: ClaimDocument, cover: CoverageDocument | None, role: str) -> x12.Party:
     """Describe the patient of a FHIR claim under their own member id. Only the claim and the coverage are used."""
     documents = [(resource_in(bill.document, "Claim", bill.names), "patient")]
     if cover is not None:
@@ -212,7 +212,7 @@ def _claim(kind: x12.Kind, received: ReceivedClaim, resource: Resource) -> x12.C
     return claim
 
 
-def _institutional(claim: x12.Claim, bill: Bill, elements: Member) -> x12.Claim:
+def _institutional(claim: x12.Claim, bill: ClaimDocument, elements: Member) -> x12.Claim:
     """Add the codes of a hospital's bill, from `supportingInfo` with the categories of CARIN Blue Button."""
     codes_by_category = {
         word: _code(info["code"]) for info in elements["supportingInfo"] for word in words(info["category"])
@@ -244,7 +244,12 @@ def _diagnosis(index: int, diagnosis_code: str) -> x12.Code:
 
 
 def _line(
-    kind: x12.Kind, line_number: int, bill: Bill, line: Line, item: Member, diagnosis_sequences: list[int]
+    kind: x12.Kind,
+    line_number: int,
+    bill: ClaimDocument,
+    line: Line,
+    item: Member,
+    diagnosis_sequences: list[int],
 ) -> x12.Line:
     qualifier, code = values.procedure_of(line)
     first_day = line.first_day or line.last_day

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.model.adjudication import Plan
-from consilium.applications.claims.model.documents import Bill, Line
+from consilium.applications.claims.model.documents import ClaimDocument, Line
 from consilium.applications.claims.routes.edi import values
 from consilium.applications.claims.routes.edi.exchange import Exchange
 from consilium.applications.claims.workflows import eligibility
@@ -120,12 +120,12 @@ async def _benefits(
     return tuple(benefits)
 
 
-def _inquiry_bill(procedures: Sequence[tuple[str, ...]], day: date) -> Bill:
+def _inquiry_bill(procedures: Sequence[tuple[str, ...]], day: date) -> ClaimDocument:
     lines = tuple(
         Line(number=number, service=(f"{values.code_system(*procedure[:2])}|{procedure[1]}",), net=0)
         for number, procedure in enumerate(procedures, 1)
     )
-    return Bill(
+    return ClaimDocument(
         document=b"",
         names=(),
         numbers=(),

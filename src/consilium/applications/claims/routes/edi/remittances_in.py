@@ -26,7 +26,14 @@ from consilium.applications.claims.formats import x12, x12_names
 from consilium.applications.claims.formats.fhir_patients import is_same_name
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.cost_sharing import CostShares, shares_of
-from consilium.applications.claims.model.documents import Bill, Decided, Line, Paid, Remittance, Reply
+from consilium.applications.claims.model.documents import (
+    ClaimDocument,
+    Decided,
+    Line,
+    Paid,
+    Remittance,
+    ResponseDocument,
+)
 from consilium.applications.claims.routes.edi import values
 from consilium.applications.claims.routes.edi.claim_documents import attached_x12_claim
 from consilium.applications.claims.workflows import duplicates
@@ -56,12 +63,12 @@ class KeptPayment(msgspec.Struct, frozen=True):
 class CheckedRemittance(NamedTuple):
     """A validated 835: the decisions that are not recorded yet, the payment, and the claim for each payment line."""
 
-    decisions: list[tuple[KnownClaim, Reply]]
+    decisions: list[tuple[KnownClaim, ResponseDocument]]
     payment: Remittance
     claims: list[KnownClaim]
 
 
-def stored_payment(reply: Reply) -> KeptPayment | None:
+def stored_payment(reply: ResponseDocument) -> KeptPayment | None:
     """Return the part of an 835 that is stored in a claim's response, or None if the response has no such part."""
     try:
         return msgspec.json.decode(reply.document, type=KeptPayment) if reply.document else None
@@ -347,7 +354,9 @@ async def _require_owed(office: ClaimsContext, status: ClaimStatus, amount: int,
         )
 
 
-async def _is_new(office: ClaimsContext, status: ClaimStatus, reply: Reply, *, is_settled: bool) -> bool:
+async def _is_new(
+    office: ClaimsContext, status: ClaimStatus, reply: ResponseDocument, *, is_settled: bool
+) -> bool:
     """Return whether a decision must be recorded. Raises Refused if it is invalid, or contradicts an earlier one."""
     claim, state = status
     previous_reply = None if claim.reply is None else claim.reply.reply
@@ -371,7 +380,7 @@ async def _is_new(office: ClaimsContext, status: ClaimStatus, reply: Reply, *, i
     return False
 
 
-def _build_reply(claim: KnownClaim, claim_payment: KeptPayment, currency: str, day: date) -> Reply:
+def _build_reply(claim: KnownClaim, claim_payment: KeptPayment, currency: str, day: date) -> ResponseDocument:
     paid_claim, bill = claim_payment.claim, claim.text.bill
     if paid_claim.status != DENIED and paid_claim.status not in PROCESSED:
         raise NOT_BILLABLE(f"CLP02: the status {paid_claim.status} is not supported")
@@ -410,7 +419,7 @@ def _build_reply(claim: KnownClaim, claim_payment: KeptPayment, currency: str, d
     payer_claim_names = (
         [f"{x12_names.PAYER_CLAIM}|{paid_claim.payer_claim_id}"] if paid_claim.payer_claim_id else []
     )
-    return Reply(
+    return ResponseDocument(
         document=msgspec.json.encode(claim_payment),
         names=bounded((f"ClaimResponse|{claim.id.hex()}", *payer_claim_names)),
         claim=bill.names,
@@ -465,7 +474,7 @@ def _with_claim_share(lines: Sequence[Decided], share: int, parts: CostShares) -
         )
 
 
-def _line_numbers(bill: Bill, paid_lines: Sequence[x12.PaidLine]) -> list[int]:
+def _line_numbers(bill: ClaimDocument, paid_lines: Sequence[x12.PaidLine]) -> list[int]:
     """Match each SVC to a billed line: by its control number (REF 6R), or else by its code, charge and date."""
     stored_claim, unmatched_lines, line_numbers = attached_x12_claim(bill), list(bill.lines), []
     numbers_by_control = (
@@ -497,7 +506,7 @@ def _line_numbers(bill: Bill, paid_lines: Sequence[x12.PaidLine]) -> list[int]:
     return line_numbers
 
 
-def _count_differences(bill: Bill, line: Line, paid_line: x12.PaidLine) -> int:
+def _count_differences(bill: ClaimDocument, line: Line, paid_line: x12.PaidLine) -> int:
     is_same_day = any(service_date.day == line.first_day for service_date in paid_line.dates)
     is_same_charge = paid_line.charge == values.major(line.net, bill.currency)
     return 3 - is_same_day - is_same_charge - (values.bare(line.modifiers) == paid_line.modifiers)

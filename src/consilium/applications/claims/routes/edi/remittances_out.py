@@ -18,7 +18,7 @@ from consilium.applications.claims.formats.x12_names import control_number, repo
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.adjudication import patient_pays
 from consilium.applications.claims.model.cost_sharing import CostShares, shares_of
-from consilium.applications.claims.model.documents import Cover, Decided, Line, Names
+from consilium.applications.claims.model.documents import CoverageDocument, Decided, Line, Names
 from consilium.applications.claims.routes.edi import values
 from consilium.applications.claims.routes.edi.claim_documents import KeptClaim, attached_x12_claim
 from consilium.applications.claims.routes.edi.claims_out import claim_number, member_party
@@ -50,7 +50,7 @@ class SettledClaim(NamedTuple):
     """A claim with its coverage and its amount in a payment, in minor units. `is_recoupment` marks a reversal."""
 
     claim: KnownClaim
-    cover: Cover | None
+    cover: CoverageDocument | None
     amount: int
     is_recoupment: bool = False
 

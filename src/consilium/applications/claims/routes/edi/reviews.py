@@ -16,7 +16,7 @@ from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.model import reasons
-from consilium.applications.claims.model.documents import Decided, Names, Reply
+from consilium.applications.claims.model.documents import Decided, Names, ResponseDocument
 from consilium.applications.claims.model.explanations import explained
 from consilium.applications.claims.routes.edi import claim_documents as documents, values
 from consilium.applications.claims.routes.edi.claims_in import IMMEDIATE_MAX, Action, enqueue, submit_now
@@ -273,7 +273,7 @@ def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
 
 
 def _with_decision(
-    level: x12.ReviewLevel, line_decision: Decided | None, reply: Reply, authorisation_number: str
+    level: x12.ReviewLevel, line_decision: Decided | None, reply: ResponseDocument, authorisation_number: str
 ) -> x12.ReviewLevel:
     """Add the decision on one service of an approved request, with its units and its period of validity."""
     line_decision = line_decision or Decided(number=0)
