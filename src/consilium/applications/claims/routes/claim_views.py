@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from typing import Final
+from collections.abc import Sequence
 
 import msgspec
 
@@ -12,14 +10,10 @@ from consilium.appkit import Context, Response, RouteError, sensitivity
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
-from consilium.applications.claims.contract import BILLED, BILLED_TO_ANOTHER
 from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.errors import NOT_PERMITTED
 from consilium.applications.claims.routes.service import patients_of
 from consilium.applications.claims.workflows.payer_match import institution_names
-from consilium.ledger.api import Refused
-
-DUPLICATE_CODES: Final = (BILLED.code, BILLED_TO_ANOTHER.code)
 
 
 class ClaimSummary(msgspec.Struct, frozen=True):
@@ -110,14 +104,3 @@ async def only_visible(
 
 def _not_permitted() -> RouteError:
     return RouteError(NOT_PERMITTED("the patient is erased, or has denied you access"), 403)
-
-
-@contextmanager
-def logging_duplicates(context: Context, patient: bytes) -> Iterator[None]:
-    """Log the refusal of a duplicate claim as a read, because it names the patient's earlier claims."""
-    try:
-        yield
-    except Refused as refusal:
-        if refusal.code in DUPLICATE_CODES:
-            context.desk.log_read([patient])
-        raise

@@ -25,11 +25,10 @@ from consilium.applications.claims.formats.fhir_payments import remittance_of
 from consilium.applications.claims.formats.fhir_resource import Resource
 from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.documents import ClaimDocument, ResponseDocument
-from consilium.applications.claims.routes import fhir_answers as answers
+from consilium.applications.claims.routes import fhir_answers as answers, submission
 from consilium.applications.claims.routes.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.routes.claim_views import (
     claim_for,
-    logging_duplicates,
     readable_claims,
     require_visible,
 )
@@ -156,11 +155,10 @@ async def _submit(context: Context, service: ClaimsService, bill: ClaimDocument)
             await office.billing.void_once(earlier_versions[0])
             return earlier_versions[0]
         if earlier_versions:
-            return await office.billing.submit(bill)
+            return await submission.submit(office, context.desk.log_read, bill, earlier_versions[0].look)
         bill, card = await _with_card(office, bill)
         await require_visible(context, card.text.person)
-        with logging_duplicates(context, card.text.person):
-            return await office.billing.submit(bill, card=card)
+        return await submission.submit(office, context.desk.log_read, bill, card.view.look, card=card)
 
 
 async def _with_card(office: ClaimsContext, bill: ClaimDocument) -> tuple[ClaimDocument, KnownCover]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -45,6 +46,7 @@ OTHER_ACCOUNT = b"a linked account"
 class Clinic:
     town: towns.Town
     plans: dict[int, bytes] = field(default_factory=dict)
+    logged_patients: list[bytes] = field(default_factory=list)
 
     @property
     def database(self):
@@ -95,7 +97,7 @@ class Clinic:
         """Perform the expected action, and return the states of the visit's claims."""
         review = await self.review()
         assert (review.action, review.problems) == (action, [])
-        await carry_out(await self.office(), review)
+        await carry_out(await self.office(), review, self.logged_patients.extend)
         review = await self.review()
         assert review.action is None
         return [status.state.state for status in review.claims]
@@ -124,6 +126,23 @@ async def test_a_visit_is_billed_to_each_payer_in_order_then_corrected_and_cance
     assert await clinic.submit("correct") == ["replaced", "voided", "open"]
     clinic.finish(is_cancelled=True)
     assert await clinic.submit("void") == ["replaced", "voided", "voided"]
+
+
+async def test_a_draft_that_became_a_duplicate_after_its_review_is_logged_as_a_read(clinic):
+    await clinic.share()
+    clinic.finish()
+    clinic.finish(encounter_id=b"the same service")
+    first_review, second_review = await clinic.reviews()
+    await carry_out(await clinic.office(), first_review, clinic.logged_patients.extend)
+    assert clinic.logged_patients == []
+    with pytest.raises(Refused, match=r"billed_before.*billed in"):
+        await carry_out(await clinic.office(), second_review, clinic.logged_patients.extend)
+    assert clinic.logged_patients == [PAT]
+
+
+def test_no_route_submits_a_claim_without_the_log_of_duplicates():
+    paths = (Path(__file__).parents[1] / "routes").rglob("*.py")
+    assert [path.name for path in paths if "billing.submit(" in path.read_text("utf-8")] == ["submission.py"]
 
 
 async def test_a_denied_visit_is_resent_and_a_restored_or_second_draft_is_not_billed_again(clinic):

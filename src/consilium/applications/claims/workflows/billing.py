@@ -84,6 +84,8 @@ from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session, Wallet, require_not_erased
 from consilium.ledger.api import Refused
 
+DUPLICATE_CODES: Final = (BILLED.code, BILLED_TO_ANOTHER.code)
+
 DIGITS: Final = 8
 """How many digits of each id an error shows if a name matches several claims."""
 
@@ -200,7 +202,7 @@ class Billing:
                     is_seen,
                 )
             except Refused as refusal:
-                if refusal.code not in (BILLED.code, BILLED_TO_ANOTHER.code):
+                if refusal.code not in DUPLICATE_CODES:
                     raise
                 related_ids = {
                     claim_id for claim_id in (previous_claim_id, correction and correction.claim) if claim_id
@@ -450,7 +452,7 @@ class Billing:
                         keep=DatabaseOutbox(self.book, claim),
                     )
             except Refused as refusal:
-                if refusal.code in (BILLED.code, BILLED_TO_ANOTHER.code):
+                if refusal.code in DUPLICATE_CODES:
                     refusal.detail = await self._describe_duplicates(claim_content) or refusal.detail
                 if refusal.code != CLAIM_TAKEN.code:
                     raise

@@ -36,6 +36,7 @@ from consilium.applications.claims.model.drafts import (
     Visit,
     draft_number_in,
 )
+from consilium.applications.claims.routes import submission
 from consilium.applications.claims.routes.desk import claim_form
 from consilium.applications.claims.routes.desk.claim_form import ClaimForm, FormLine, Header
 from consilium.applications.claims.routes.desk.presenter import share_of, status_of, value_of
@@ -157,14 +158,16 @@ async def review_of(office: ClaimsContext, draft: Draft) -> Review:
     return review
 
 
-async def carry_out(office: ClaimsContext, review: Review) -> None:
+async def carry_out(office: ClaimsContext, review: Review, log_read: submission.LogRead) -> None:
     """Perform the action of a draft that has no problems. After an interruption, a new review shows what is left."""
     if review.action != "secondary":
         for claim, _ in reversed(review.standing_claims):
             if review.bill is None or review.bill.related is None or claim != review.primary_claim:
                 await office.billing.void_once(claim)
-    if review.bill is not None:
-        await office.billing.submit(review.bill, card=review.coverage)
+    if review.bill is not None and review.coverage is not None:
+        await submission.submit(
+            office, log_read, review.bill, review.coverage.view.look, card=review.coverage
+        )
 
 
 def is_patients_coverage(visit: Visit, known_cover: KnownCover) -> bool:

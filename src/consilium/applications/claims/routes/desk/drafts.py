@@ -178,7 +178,7 @@ async def submit_draft(context: Context, request: Request) -> Response:
         _require_version(review, request.value.version)
         if view.status != "ready":
             raise DRAFT_INCOMPLETE(", ".join(review.problems) or f"the draft's status is {view.status}")
-        await carry_out(presenter.office, review)
+        await carry_out(presenter.office, review, context.desk.log_read)
     return await _respond(presenter, number)
 
 

@@ -12,7 +12,8 @@ from consilium.applications.claims.database.store import KnownCover, Side
 from consilium.applications.claims.errors import UNKNOWN_CARD, UNKNOWN_CLAIM
 from consilium.applications.claims.model.adjudication import PlanAccumulators, Service
 from consilium.applications.claims.model.documents import is_replaced
-from consilium.applications.claims.routes.claim_views import claim_for, logging_duplicates
+from consilium.applications.claims.routes import submission
+from consilium.applications.claims.routes.claim_views import claim_for
 from consilium.applications.claims.routes.desk import claim_form
 from consilium.applications.claims.routes.desk.presenter import Presenter, value_of
 from consilium.applications.claims.routes.desk.views import (
@@ -122,8 +123,7 @@ async def submit_claim(context: Context, request: Request) -> Response:
     number = form.number.strip() or context.idempotency_key[:NUMBER_CHARS].upper()
     header = claim_form.Header(claims_context.session.identity, number, claims_context.today)
     bill = claim_form.bill_of(form, header, known_cover, plan, corrected_claim)
-    with logging_duplicates(context, known_cover.text.person):
-        claim = await claims_context.billing.submit(bill)
+    claim = await submission.submit(claims_context, context.desk.log_read, bill, known_cover.view.look)
     (status,) = await claims_context.load_statuses([claim.id])
     # The clerk has just entered the claim, so its category does not hide it.
     (member,) = (await presenter.members([known_cover])).values()

@@ -21,7 +21,7 @@ from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.documents import ClaimDocument
-from consilium.applications.claims.routes.claim_views import DUPLICATE_CODES
+from consilium.applications.claims.routes import submission
 from consilium.applications.claims.routes.edi import values
 from consilium.applications.claims.routes.edi.claim_documents import (
     KeptClaim,
@@ -108,16 +108,9 @@ async def accept_claims(
                 is_queued=still_queued is None or queue_entry is not None,
             )
         )
-    await _log_duplicates(exchange, [] if still_queued is None else list(still_queued.values()))
+    refusals = [(claim.look, claim.error[0]) for claim in (still_queued or {}).values() if claim.error]
+    await submission.log_refusals(exchange.office, exchange.disclosed.update, refusals)
     return outcomes
-
-
-async def _log_duplicates(exchange: Exchange, claims: Sequence[QueuedClaim]) -> None:
-    """Log the rejection of a duplicate as a read, because it names the patient's earlier claims."""
-    card_codes = {claim.look for claim in claims if claim.error and claim.error[0] in DUPLICATE_CODES}
-    if card_codes:
-        covers = await exchange.office.book.query(lambda tables: list(map(tables.cover, card_codes)))
-        exchange.disclosed.update(cover.text.person for cover in covers if cover is not None)
 
 
 async def enqueue(exchange: Exchange, claims: Sequence[QueuedClaim]) -> None:
