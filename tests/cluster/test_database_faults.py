@@ -69,7 +69,7 @@ async def writes(balancer, ward, webhook_url, refresh_token, name):
     member = {"entity": {"reference": f"Patient/{ward.who}"}}
     group = {"resourceType": "Group", "type": "person", "actual": True, "member": [member]}
     with await asyncio.to_thread(database_of, ward.cluster.nodes[HOSPITAL].path) as database:
-        PatientListStore(database).write("Group", name, {**group, "id": name})  # A user cannot write a list.
+        PatientListStore(database).save("Group", name, {**group, "id": name})  # A user cannot write a list.
     patient = {
         "resourceType": "Patient",
         "identifier": [{"type": {"text": "MRN"}, "system": "urn:ward", "value": name}],

@@ -213,7 +213,7 @@ async def test_two_gateways_lose_nothing_and_record_nothing_twice(tmp_path):
         }
         await balancer.ask("PUT", f"{FHIR}/Group/ward", 403, json=group)  # Only a service writes lists.
         with await asyncio.to_thread(database_of, node.path) as database:
-            PatientListStore(database).write("Group", "ward", {**group, "id": "ward"})
+            PatientListStore(database).save("Group", "ward", {**group, "id": "ward"})
         await an_outage_gives_503_and_ends(balancer, ward, server, tokens["refresh_token"])
 
         created, under_load = {}, asyncio.Event()

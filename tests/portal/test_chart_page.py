@@ -60,7 +60,7 @@ async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
     ]
     ward = {"resourceType": "Group", "id": "ward-3", "type": "person", "actual": True, "name": "Ward 3"}
     with database_of(two_nodes.nodes[CLINIC].path) as database:
-        PatientListStore(database).write("Group", "ward-3", {**ward, "member": people})
+        PatientListStore(database).save("Group", "ward-3", {**ward, "member": people})
 
     async with endpoint_with(two_nodes, CLINIC, Wallet.create("Dr Lee", "practitioner")):
         await log_in(visitor, two_nodes, CLINIC, "Dr Lee")

@@ -25,11 +25,9 @@ def is_sensitive(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
     """Return whether the classifier withholds some of the resources of these types that match a term."""
     if _ALWAYS_GENERAL.issuperset(kinds):
         return False
-    codes, names = Matcher(tables).concept_of(term, kinds)
+    concept = Matcher(tables).concept_of(term, kinds)
     # A study's terms are in lower case, and the classifier knows some abbreviations only in capitals.
-    return any(network_table().has_sensitive_codes_under(*code) for code in codes) or any(
-        sensitive_words(name) or sensitive_words(name.upper()) for name in names
-    )
+    return is_sensitive_concept(concept) or any(sensitive_words(name.upper()) for name in concept.names)
 
 
 def is_sensitive_concept(concept: Concept) -> bool:

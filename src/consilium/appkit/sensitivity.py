@@ -10,13 +10,14 @@ Categories are the codes of `contracts.api.classes`. An empty set means that the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
 from consilium.appkit.sensitive_terms import categories_in, categories_of_resource
 from consilium.contracts.kernel import classes
+from consilium.formats.fhir.values import named_objects
 
 if TYPE_CHECKING:
     from consilium.appkit.route_context import Context
@@ -50,7 +51,7 @@ def categories_of(*documents: bytes) -> frozenset[int]:
     for document in filter(None, documents):
         try:
             resource = msgspec.json.decode(document, type=dict[str, Any])
-            for element in _elements(resource):
+            for _, element in named_objects(resource):
                 if "contentType" in element and "data" in element:
                     return UNCLASSIFIED
                 if "resourceType" in element:
@@ -96,11 +97,3 @@ async def readable(
         return not withheld or (classes.GENERAL not in withheld and withheld.isdisjoint(categorize(item)))
 
     return await asyncio.to_thread(lambda: list(filter(is_readable, items)))
-
-
-def _elements(value: object) -> Iterator[dict[str, Any]]:
-    """Yield every JSON object in a value."""
-    if isinstance(value, dict):
-        yield value
-    for child in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _elements(child)

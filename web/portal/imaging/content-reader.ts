@@ -1,10 +1,9 @@
 // Reads a study's content records with a wallet. One access decision covers many records, so scrolling adds nothing to the log.
 
 import { request, stream } from "../../client/reading.js";
+import { NAMED_RECORDS_MAX } from "../records/limits.ts";
 import type { ChartSource } from "../records/source.ts";
 
-/** The most records that one access request can name. */
-const NAMED_RECORDS_MAX = 256;
 /** A decision is valid for 15 minutes, and a download must end within them. */
 const DECISION_REUSE_MS = 12 * 60_000;
 const CACHED_RECORDS_MAX = 16;

@@ -11,6 +11,7 @@ import { UNAUTHORISED, pause } from "../../client/rpc.js";
 import type { Session } from "../../client/session.js";
 import { join } from "../../msgpack.js";
 import { serve, sessionOf } from "../parts/work.js";
+import { NAMED_RECORDS_MAX } from "../records/limits.ts";
 import { NO_PERMISSION, type Permission, readableCategories } from "../records/permission.ts";
 import type { RecordMetadata, RecordHeader, Scope } from "../records/source.ts";
 
@@ -33,8 +34,6 @@ interface Fetched {
 
 const GENERAL = "general";
 const SENSITIVE_CATEGORIES = CLASSES.length - 1;
-/** The most records that one access request can name. */
-const NAMED_RECORDS_MAX = 256;
 /** A custodian reports this while it is still copying a new record from its author. */
 const NOT_COPIED = "vault.unknown";
 /** A resource of another type is loaded even if it is large, because it may hold results. */

@@ -90,7 +90,7 @@ def _store_staff_and_list(
     with open_database(node.config(), hospital) as database:
         for name, practitioner in ids_by_name.items():
             Store(database, wall_ms).put_person(Person(name, practitioner, name))
-        PatientListStore(database).write("Group", TODAY, patient_list)
+        PatientListStore(database).save("Group", TODAY, patient_list)
         book_for_today(database, [patient])
 
 

@@ -59,3 +59,14 @@ def references(resource: Resource) -> Iterator[tuple[str, str]]:
             unvisited += element.values()
         elif isinstance(element, list):
             unvisited += element
+
+
+def named_objects(value: Any, name: str = "") -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield every JSON object in a value, with the name of the element that holds it."""
+    if isinstance(value, dict):
+        yield name, value
+        for child_name, child in value.items():
+            yield from named_objects(child, child_name)
+    elif isinstance(value, list):
+        for child in value:
+            yield from named_objects(child, name)

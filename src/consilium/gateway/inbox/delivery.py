@@ -27,7 +27,7 @@ from consilium.gateway.charts.chart import Entry
 from consilium.gateway.inbox import notices, receipts
 from consilium.gateway.inbox.notices import STAY_KINDS
 from consilium.ingest.matching.fingerprints import Stage, stage_of
-from consilium.ingest.matching.following_events import ANSWERED_ORDER_MS, NEWS_MS_MAX
+from consilium.ingest.matching.following_events import ANSWERED_ORDER_MS, is_historical
 
 PARTS_MAX: Final = 100
 WRITER: Final = "writer"
@@ -262,7 +262,7 @@ class Delivery:
         history_bundles = {
             new.line.bundle
             for new, _, _, time_ms in candidates
-            if new.baseline is None and 0 < time_ms < new.line.anchored_ms - NEWS_MS_MAX
+            if new.baseline is None and time_ms > 0 and is_historical(time_ms, new.line.anchored_ms)
         }
         # A sender may withdraw a resource and write the same content as another one.
         earlier_digests = {
@@ -274,7 +274,7 @@ class Delivery:
             if new.baseline is not None and kind == "discharge" and not part.end_ms:
                 time_ms = 0
             is_old = (
-                time_ms < new.line.anchored_ms - NEWS_MS_MAX
+                is_historical(time_ms, new.line.anchored_ms)
                 if time_ms
                 else new.line.bundle in history_bundles
             )

@@ -43,7 +43,7 @@ from consilium.gateway.referrals.own_records import (
     versions_of,
 )
 from consilium.gateway.subscriptions.event_collector import CURSOR_SAVE_INTERVAL
-from consilium.ingest.matching.following_events import NEWS_MS_MAX
+from consilium.ingest.matching.following_events import is_historical
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -269,4 +269,4 @@ def _awaited_types(known: Sequence[Referral]) -> set[str]:
 
 
 def _is_history(period: tuple[int | None, int | None], recorded_ms: int) -> bool:
-    return (period[1] or period[0] or recorded_ms) < recorded_ms - NEWS_MS_MAX
+    return is_historical(period[1] or period[0] or recorded_ms, recorded_ms)

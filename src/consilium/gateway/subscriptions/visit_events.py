@@ -19,7 +19,7 @@ from consilium.gateway.gate.gate import Gate
 from consilium.gateway.subscriptions.models import REMOVED
 from consilium.gateway.subscriptions.sources import News, OpenedCharts, Records
 from consilium.ingest.matching.care_events import INPATIENT_CLASSES
-from consilium.ingest.matching.following_events import NEWS_MS_MAX
+from consilium.ingest.matching.following_events import is_historical
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.periods import data_period
 
@@ -99,13 +99,13 @@ def new_visits(
     # A repair may withdraw a resource and write the same content as another one.
     earlier_states = {state_of(previous) for _, _, previous, _ in candidates if previous is not None}
     is_history = any(
-        previous is None and 0 < time_ms < version.recorded_ms - NEWS_MS_MAX
+        previous is None and time_ms > 0 and is_historical(time_ms, version.recorded_ms)
         for _, version, previous, time_ms in candidates
     )
     new_states = {state_of(version) for _, version, previous, _ in candidates if previous is None}
     visits = []
     for current, version, previous, time_ms in candidates:
-        is_old = time_ms < version.recorded_ms - NEWS_MS_MAX if time_ms else is_history
+        is_old = is_historical(time_ms, version.recorded_ms) if time_ms else is_history
         if previous is None:
             # A reclassification can make a record readable whose earlier version was not.
             is_change = version.record not in revision_ids and state_of(version) not in earlier_states

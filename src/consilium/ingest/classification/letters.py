@@ -9,12 +9,12 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from threading import Lock
 from typing import Any, Final
 
-from consilium.formats.fhir.values import parts
+from consilium.formats.fhir.values import named_objects, parts
 from consilium.ingest.classification.file_text import (
     TEXT_CHARS_MAX,
     TOO_LONG,
@@ -131,7 +131,7 @@ class LetterScreen:
         screening = self.screen_files(letter)
         if has_author_choice(letter):
             screening = Screening()
-        elements = list(_elements(letter))
+        elements = list(named_objects(letter))
         narratives = [read_markup(str(element["div"])) for _, element in elements if "div" in element]
         texts = [text for text in texts_of(_without_content(letter)) if not is_timestamp(text)]
         prose = [text for text in texts if len(text) > NAME_CHARS_MAX or text == letter.get("conclusion")]
@@ -148,7 +148,7 @@ class LetterScreen:
     def screen_files(self, resource: Mapping[str, Any]) -> Screening:
         """Screen the files that a resource contains or refers to."""
         screening, files = Screening(), []
-        for name, element in _elements(resource):
+        for name, element in named_objects(resource):
             if "data" in element and "dimensions" not in element:
                 files.append(element)
             elif name in _ATTACHMENT_ELEMENTS and "url" in element:
@@ -166,7 +166,7 @@ class LetterScreen:
         """Return the positions of the Binary resources that hold a letter's files."""
         return [
             index
-            for name, element in _elements(letter)
+            for name, element in named_objects(letter)
             if name in _ATTACHMENT_ELEMENTS and element.get("url")
             for index in self._indexes_by_name.get(plain_reference(str(element["url"])), ())
             if self._resources[index].resource.get("resourceType") == "Binary"
@@ -180,7 +180,7 @@ class LetterScreen:
         while unvisited:
             origin = unvisited.pop()
             concepts = [concept for name in _DEPARTMENT_ELEMENTS for concept in parts(origin.get(name))]
-            for _, element in _elements(concepts):
+            for _, element in named_objects(concepts):
                 labels = [
                     value for key in ("code", "display", "text") if isinstance(value := element.get(key), str)
                 ]
@@ -225,7 +225,7 @@ def has_author_choice(letter: Mapping[str, Any]) -> bool:
     }
     return bool(chosen_digests) and all(
         hashlib.sha256(_decode(str(element.get("data", ""))) or b"").hexdigest() in chosen_digests
-        for name, element in _elements(letter)
+        for name, element in named_objects(letter)
         if name in _ATTACHMENT_ELEMENTS or "data" in element
     )
 
@@ -259,17 +259,6 @@ def _screen_text(file_text: FileText, *, is_prose: bool = True) -> Screening:
     elif not unread_part and not is_supported_text(text, is_prose=is_prose):
         unread_part = "text in an unsupported language"
     return Screening(letter_categories(text), unread_part)
-
-
-def _elements(value: Any, name: str = "") -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield every JSON object in a value, with the name of the element that holds it."""
-    if isinstance(value, dict):
-        yield name, value
-        for child_name, child in value.items():
-            yield from _elements(child, child_name)
-    elif isinstance(value, list):
-        for child in value:
-            yield from _elements(child, name)
 
 
 def _without_content(value: Any) -> Any:

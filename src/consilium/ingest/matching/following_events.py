@@ -225,3 +225,8 @@ def _queue_check(
     record_id = record.ids[-1]
     check = inbox.Check(record.patient, record_id.hex(), now_ms, record=record_id, asks_access=asks_access)
     inbox.queue_check(transaction, check, now_ms + ANCHORING_MS)
+
+
+def is_historical(clinical_ms: int, recorded_ms: int) -> bool:
+    """Return whether a record was already too old to be news when it was recorded."""
+    return clinical_ms < recorded_ms - NEWS_MS_MAX

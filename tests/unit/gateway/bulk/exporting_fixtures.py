@@ -73,7 +73,7 @@ async def exports_of(serve, database):
         askers.one = type(askers.one)(Ledger(basis), **more)
         lists = PatientListStore(database)
         members = [{"entity": {"reference": f"Patient/{one.hex()}"}} for one in (ADA, BEN, CAI)]
-        lists.write("Group", "ward-3", {"resourceType": "Group", "member": members})
+        lists.save("Group", "ward-3", {"resourceType": "Group", "member": members})
 
         def routes(parts):
             made.exports = Exports(database, charts, made.clock)

@@ -116,7 +116,7 @@ async def test_a_change_seen_only_by_a_slower_concurrent_export_is_in_the_next_e
 async def test_changes_from_a_lost_export_are_resent_when_the_patient_rejoins_the_list(exports_of):  # noqa: F811
     def list_only(patient):
         members = [{"entity": {"reference": f"Patient/{patient.hex()}"}}]
-        PatientListStore(made.database).write("Group", "ward-3", {"resourceType": "Group", "member": members})
+        PatientListStore(made.database).save("Group", "ward-3", {"resourceType": "Group", "member": members})
 
     charts = FakeCharts(a_chart(a_result(1)))
     made = await exports_of(charts)

@@ -14,11 +14,11 @@ def test_an_erasure_removes_members_named_by_id_and_by_record_number(database):
     lists = PatientListStore(database, journal, [NUMBER["system"]])
     items = [{"identifier": NUMBER}, *({"reference": f"Patient/{one.hex()}"} for one in (ADA, BEN))]
     entries = [{"item": one} for one in items]
-    lists.write("List", "before-enrolment", {"entry": entries})
+    lists.save("List", "before-enrolment", {"entry": entries})
     key, *_ = says_who({"identifier": [NUMBER]}, systems=[NUMBER["system"]]).keys
     journal.note_known(KnownPerson(ADA, key, (), None))
-    lists.write("List", "after-enrolment", {"entry": entries})
-    lists.write("List", "alone", {"id": "alone", "entry": entries[:1]})
+    lists.save("List", "after-enrolment", {"entry": entries})
+    lists.save("List", "alone", {"id": "alone", "entry": entries[:1]})
 
     database.erase(ADA, built_in_schemas())
     for identifier in ("before-enrolment", "after-enrolment"):
@@ -46,7 +46,7 @@ def test_a_list_that_is_sent_again_keeps_the_others_and_a_patient_who_has_return
 def test_a_member_listed_by_record_number_counts_once_she_has_an_account(database):
     journal, ward = IntakeJournal(database), ("List", "ward")
     lists = PatientListStore(database, journal, [NUMBER["system"]])
-    lists.write(*ward, {"entry": [{"item": {"identifier": NUMBER}}]})
+    lists.save(*ward, {"entry": [{"item": {"identifier": NUMBER}}]})
     assert lists.lists_with([ward], {ADA}, 0) == set()
     key, *_ = says_who({"identifier": [NUMBER]}, systems=[NUMBER["system"]]).keys
     journal.note_known(KnownPerson(ADA, key, (), None))

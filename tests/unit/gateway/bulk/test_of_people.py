@@ -27,7 +27,7 @@ def people(serve, database):
 
     async def start(charts: FakeCharts, **more):
         assert lists.all() == []
-        lists.write("Group", "ward-3", {**WARD, "id": "ward-3"})
+        lists.save("Group", "ward-3", {**WARD, "id": "ward-3"})
         return await serve(charts, routes, **more)
 
     return start

@@ -114,7 +114,7 @@ async def test_a_subscriber_hears_of_current_members_until_they_stop_the_followi
     async with desk(database, monkeypatch) as gateway:
         lists, charts, other = PatientListStore(database), gateway.endpoint.charts, b"o" * 16
         await gateway.subscribe(topics.ENCOUNTER, status=400, filters=(WARD,))
-        lists.write("Group", "ward", group(other))
+        lists.save("Group", "ward", group(other))
         await gateway.until(await gateway.subscribe(topics.ENCOUNTER, filters=(WARD,)), "active")
         opened_patients, open_chart = [], charts.open
 
@@ -140,7 +140,7 @@ async def test_a_subscriber_hears_of_current_members_until_they_stop_the_followi
 
         assert not await notified_of(ADMITTED)
         assert PATIENT not in opened_patients
-        lists.write("Group", "ward", group(other, PATIENT))
+        lists.save("Group", "ward", group(other, PATIENT))
         with monkeypatch.context() as patch:
             result = SimpleNamespace(record=bytes([1]) * 16, kind="Observation")
             patch.setattr(IntakeJournal, "recorded_by_bundle", lambda _, patient, ids: {ids[0]: [result]})
@@ -158,8 +158,8 @@ async def test_a_subscriber_hears_of_current_members_until_they_stop_the_followi
 
 def test_a_former_member_is_not_in_a_list(database):
     lists = PatientListStore(database)
-    lists.write("Group", "now", group(PATIENT))
-    lists.write("Group", "inactive", group(PATIENT, inactive=True))
-    lists.write("Group", "ended", group(PATIENT, period={"end": LAST_MONTH}))
+    lists.save("Group", "now", group(PATIENT))
+    lists.save("Group", "inactive", group(PATIENT, inactive=True))
+    lists.save("Group", "ended", group(PATIENT, period={"end": LAST_MONTH}))
     names = [("Group", name) for name in ("now", "inactive", "ended", "unknown")]
     assert lists.lists_with(names, {PATIENT}, RECORDED_MS) == {("Group", "now")}

@@ -58,7 +58,7 @@ def test_the_backup_and_the_journal_restore_review_items_and_decisions(hospital)
 def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(hospital):
     database = hospital.database
     ReviewQueue(database).hold(finding(identifiers=[number("5120")]))
-    lists_of(database).write(
+    lists_of(database).save(
         "List", "ward", {"id": "ward", "entry": [{"item": {"identifier": number("5120")[0]}}]}
     )
     (original,) = stored_originals(database)
@@ -80,7 +80,7 @@ def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(h
 
 @pytest.mark.extended
 def test_a_restore_keeps_the_deletion_of_a_fhir_list(hospital):
-    lists_of(hospital.database).write("List", "ward", {"id": "ward"})
+    lists_of(hospital.database).save("List", "ward", {"id": "ward"})
     hospital.back_up()
     lists_of(hospital.database).remove("List", "ward")
     hospital.ship()

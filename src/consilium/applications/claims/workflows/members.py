@@ -103,6 +103,11 @@ def is_final(refusal: Refused) -> bool:
     return is_own_fault or refusal.code == "database.erased"
 
 
+def is_outage(refusal: Refused) -> bool:
+    """Return whether the node or the database has failed, so that the error says nothing about a card or a draft."""
+    return refusal.code.startswith(("rpc.", "database.")) and refusal.code != "database.erased"
+
+
 def _is_payer(card: KnownCover, stated_payer_names: Sequence[str]) -> bool:
     payer = payer_in(card.text.cover)
     payer_names = {name.casefold() for name in (*payer.identifiers, *payer.names)}

@@ -239,7 +239,7 @@ async def _create_patients(folder: Path, demo: ApplicationView, people: People) 
     group = {"resourceType": "Group", "id": PATIENT_LIST, "type": "person", "actual": True}
     group |= {"name": "Outpatient clinic", "member": members}
     database = demo.database(DemoSite.HOSPITAL)
-    await asyncio.to_thread(lambda: PatientListStore(database).write("Group", PATIENT_LIST, group))
+    await asyncio.to_thread(lambda: PatientListStore(database).save("Group", PATIENT_LIST, group))
     # The last patient has no booking, so the doctor is asked for a reason, and the auditor sees a flag.
     booked_accounts = [patient.account for patient in adults[: len(patients.PEOPLE) - 1]]
     await asyncio.to_thread(doctor.book_for_today, database, booked_accounts)

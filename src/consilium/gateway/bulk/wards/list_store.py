@@ -108,10 +108,6 @@ class PatientListStore:
             for _, _, raw in sorted(stored_lists)
         ]
 
-    def write(self, list_type: str, list_id: str, resource: Mapping[str, Any]) -> bool:
-        """Store a list as `save` does, and return only whether it is new."""
-        return self.save(list_type, list_id, resource)[0]
-
     def save(
         self, list_type: str, list_id: str, resource: Mapping[str, Any]
     ) -> tuple[bool, Mapping[str, Any]]:
