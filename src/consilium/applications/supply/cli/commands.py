@@ -59,7 +59,7 @@ from consilium.applications.supply.workflows import (
     serial_publishing,
     typed_events,
 )
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.applications.supply.workflows.typed_events import ScannedGoods, manual_event
 from consilium.client import SECRET_MODE, Session, free_path, write_json, write_new
 from consilium.formats import dates

@@ -25,7 +25,7 @@ from consilium.applications.supply.formats.event_members import PIECES
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration
 from consilium.applications.supply.workflows import capture, typed_events
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
 from consilium.applications.supply.workflows.verify import check_scanner_faults

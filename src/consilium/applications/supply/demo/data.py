@@ -25,7 +25,7 @@ from consilium.applications.supply.model.events import (
     Shipping,
 )
 from consilium.applications.supply.workflows import capture, recalls, typed_events
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.client import Session
 from consilium.contracts.api import DAY_MS
 from consilium.formats import dates, strict

@@ -26,7 +26,7 @@ from consilium.applications.supply.model.expiry import midnight_after
 from consilium.applications.supply.tests.replay_facts import Found
 from consilium.applications.supply.tests.replay_order import Order
 from consilium.applications.supply.tests.replay_parties import Numbers, Parties
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
 from consilium.testkit.cases import Adapter, Case, Network, NotReplayable, Step

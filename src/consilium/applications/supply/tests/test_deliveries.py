@@ -28,7 +28,7 @@ from consilium.applications.supply.tests.market import (
 )
 from consilium.applications.supply.tests.outside_goods_fixtures import FOREIGN, SUPPLIER, asked, stock
 from consilium.applications.supply.workflows import capture
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.ledger.errors import Refused
 
 RELEASED_HASH = "ni:///sha-256;5cfd046673fee67f7bd1ac1e0c605f98538656768c1a658600d7176c767dad10?ver=CBV2.0"

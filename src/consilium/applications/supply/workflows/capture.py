@@ -52,13 +52,8 @@ from consilium.applications.supply.model.events import (
 from consilium.applications.supply.model.temperatures import SENSOR_FAILED
 from consilium.applications.supply.model.transfers import Move, PendingOperation, merge_operations, operations
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
-from consilium.applications.supply.workflows.event_rules import (
-    EventEffects,
-    Facts,
-    MissingInformation,
-    ReportedEvent,
-    decide,
-)
+from consilium.applications.supply.workflows.event_inputs import Facts, MissingInformation, ReportedEvent
+from consilium.applications.supply.workflows.event_rules import EventEffects, decide
 from consilium.applications.supply.workflows.serial_publishing import prepare_pages
 from consilium.client import (
     CertifiedState,

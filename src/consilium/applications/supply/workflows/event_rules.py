@@ -15,13 +15,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
 from consilium.applications.supply import contract
-from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract.packs import PACKS_MAX
 from consilium.applications.supply.database import excursions, lost_lots, stock, tally, trades
 from consilium.applications.supply.database.records import (
@@ -43,7 +41,6 @@ from consilium.applications.supply.errors import (
     SERIAL_TAKEN,
 )
 from consilium.applications.supply.formats import supplier_files
-from consilium.applications.supply.formats.event_bodies import EventBody
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import (
     Amount,
@@ -69,14 +66,13 @@ from consilium.applications.supply.model.events import (
 )
 from consilium.applications.supply.model.measures import format_quantity
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
-from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
 from consilium.applications.supply.model.transfers import (
     Move,
-    OutgoingShipment,
     PackSelection,
     PendingOperation,
 )
 from consilium.applications.supply.workflows import event_logging, lot_transfers, new_lots, supplier_shipments
+from consilium.applications.supply.workflows.event_inputs import Facts, ReportedEvent
 from consilium.contracts.api import DAY_MS
 
 if TYPE_CHECKING:
@@ -91,23 +87,6 @@ _Lifted = TypeVar("_Lifted", Hold, Recall)
 _T = TypeVar("_T")
 _EMPTIED: Final = "emptied "
 _CALLED_OFF: Final = "called off "
-
-
-class MissingInformation(Exception):
-    """A signal that the caller must look something up and try again. `kind` says which part of `Facts` is missing."""
-
-    def __init__(self, kind: str, name: str) -> None:
-        super().__init__(f"{kind} {name}")
-        self.kind = kind
-        self.name = name
-
-
-class ReportedEvent(NamedTuple):
-    """An event, the digest of its document, and its body for the event log. A manual event has no body yet."""
-
-    event: Event | ErrorDeclaration
-    document: bytes
-    body: EventBody | None = None
 
 
 class UnpackedContents(NamedTuple):
@@ -128,64 +107,6 @@ class EventEffects(NamedTuple):
     operations: Sequence[PendingOperation] = ()
     checks: Sequence[PendingOperation] = ()
     is_known: bool = False
-
-
-@dataclass
-class Facts:
-    """Information from outside the database: company prefixes, locations and entries of manufacturers' lists.
-
-    `shipments` holds the shipments that are being prepared, and `pages` the changed pages of this manufacturer's
-    own list.
-    """
-
-    me: bytes
-    time_ms: int
-    firms: dict[str, Manufacturer | None] = field(default_factory=dict)
-    places: dict[str, bytes | None] = field(default_factory=dict)
-    listed: dict[gs1_keys.Pack, ListedPack | None] = field(default_factory=dict)
-    has_looked: bool = False
-    shipments: dict[bytes, OutgoingShipment] = field(default_factory=dict)
-    pages: set[tuple[str, int]] = field(default_factory=set)
-
-    def firm(self, gtin: str) -> Manufacturer | None:
-        """Return a product's manufacturer. Raises MissingInformation if it has not been looked up yet."""
-        if gtin not in self.firms:
-            raise MissingInformation("firms", gtin)
-        return self.firms[gtin]
-
-    def at(self, gln: str) -> bytes | None:
-        """Return the institution at a location. Raises MissingInformation if it has not been looked up yet."""
-        if gln not in self.places:
-            raise MissingInformation("places", gln)
-        return self.places[gln]
-
-    def look(self) -> None:
-        """Raise MissingInformation unless incoming shipments have already been fetched."""
-        if not self.has_looked:
-            raise MissingInformation("arrivals", "")
-
-    def ready(self, receiver_id: bytes, is_return: bool, goods: stock.Goods) -> bytes:
-        """Add the goods to a prepared shipment that has room for them, or start a new one. Return its id."""
-        lot_ids = {pack.lot for pack in goods.packs.values()} | {amount.lot for amount in goods.amounts}
-        count = len(goods.packs) + sum(amount.packs for amount in goods.amounts)
-        for shipment_id, outgoing in self.shipments.items():
-            has_room = (
-                outgoing.packs + len(goods.packs) <= LISTED_MAX and len(outgoing.lots | lot_ids) <= LOTS_MAX
-            )
-            if (
-                has_room
-                and outgoing.count + count <= PACKS_MAX
-                and (outgoing.to, outgoing.is_return) == (receiver_id, is_return)
-            ):
-                outgoing.packs += len(goods.packs)
-                outgoing.count += count
-                outgoing.lots |= lot_ids
-                return shipment_id
-        shipment_id = new_id()
-        self.shipments[shipment_id] = OutgoingShipment(
-            receiver_id, is_return, len(goods.packs), lot_ids, count=count
-        )
-        return shipment_id
 
 
 def decide(store: Inventory, reported: ReportedEvent, facts: Facts) -> EventEffects:

@@ -18,7 +18,7 @@ from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, Destroying, Event, Hold, Shipping, Unpacking
 from consilium.applications.supply.workflows import capture, inventory, typed_events, worklists
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
 from consilium.applications.supply.workflows.worklists import QUARANTINED
 from consilium.client import Session

@@ -13,7 +13,7 @@ from consilium.applications.supply.database.records import ListedRange, PendingP
 from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import serial_lookup
 from consilium.applications.supply.model.transfers import spans_of
-from consilium.applications.supply.workflows.event_rules import Facts
+from consilium.applications.supply.workflows.event_inputs import Facts
 from consilium.client import Session, letter_digest, private_data
 
 if TYPE_CHECKING:

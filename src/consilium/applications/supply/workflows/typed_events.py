@@ -14,7 +14,7 @@ from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Amount, Event, Label
-from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.client import Session
 from consilium.ledger.api import Refused
 
