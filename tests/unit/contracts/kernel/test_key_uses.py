@@ -1,6 +1,8 @@
 """The operators' guide states what a thief can do with each online key. A new operation fails until it does."""
 
+import json
 import re
+from pathlib import Path
 
 import pytest
 
@@ -83,3 +85,14 @@ def test_the_guide_states_every_power_of_an_online_key(use):
     described_operations = " ".join(OPERATIONS_BY_PHRASE[use].values()).split()
     operations = [name for name, needed_use in key_uses.USE_BY_OPERATION.items() if needed_use == use]
     assert sorted(described_operations) == sorted(operations)
+
+
+def test_every_released_operation_keeps_its_use():
+    """The file has the uses of release 0.4.0. Another use would change the results of a replayed chain."""
+    released_uses = json.loads(Path(__file__).with_name("released_key_uses.json").read_text())
+    assert {operation: key_uses.use_of(operation) for operation in released_uses} == released_uses
+
+
+def test_a_third_party_operation_needs_a_use_of_its_own():
+    """If a plugin could declare a standard use, existing keys would gain powers that the offline key never granted."""
+    assert key_uses.use_of("transport.book") == "application:transport"
