@@ -119,7 +119,7 @@ async def warehouse(database):
             Hospital(database, {CLINIC: "North"}), charts, CLINIC, lambda: RECORDED_MS + 1_000
         )
         members = [{"entity": {"reference": f"Patient/{one.hex()}"}} for one in (ADA, BEN)]
-        bulk.lists.write("Group", "ward", {"resourceType": "Group", "member": members})
+        bulk.lists.save("Group", "ward", {"resourceType": "Group", "member": members})
         routes = routes_of(north.smart.askers, charts, None, bulk.routes(north.smart.askers, charts))
         async with TestClient(TestServer(application(routes, base=BASE))) as http:
             client = BulkClient(north, http, is_running)

@@ -10,13 +10,13 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.client.events import Bookmark, EventCursor
+from consilium.client.events import Bookmark
 from consilium.client.rpc import Cursor, EventAt
 from consilium.client.session import Session
 from consilium.database import Database, DatabaseTransaction, care_plans, following, inbox
 from consilium.gateway.gate.gate import Gate
+from consilium.gateway.shared import bookmarked_events
 from consilium.gateway.subscriptions import topics
-from consilium.gateway.subscriptions.event_collector import CURSOR_SAVE_INTERVAL
 
 _TABLES: Final = (following.FOLLOWERS, care_plans.PATIENTS, inbox.ITEMS, inbox.CHECKS)
 _PATIENT: Final = sa.bindparam("of", type_=sa.LargeBinary)
@@ -37,19 +37,15 @@ class Collector:
     async def follow(self) -> None:
         """Queue checks until cancelled. Raises Refused during an outage, and the next call resumes."""
         rpc, stored = self._institution.rpc, await self._database.query(self._stored)
-        bookmark = await Bookmark.resume(rpc, stored)
-        if stored is None:
-            bookmark = bookmark.at((await EventCursor.from_now(rpc, topics.RECORD_KINDS)).position)
+        bookmark = await bookmarked_events.resume(rpc, topics.RECORD_KINDS, stored)
         if str(bookmark) != stored:
             await self._database.run(self.queue, bookmark, None)
-        skipped_count = 0
-        async for entry in EventCursor(rpc, topics.RECORD_KINDS, after=bookmark.position).follow():
-            check = await self._check_for(entry)
-            skipped_count += 1
-            if check is not None or skipped_count >= CURSOR_SAVE_INTERVAL:
-                await self._database.run(self.queue, bookmark.at(entry.cursor), check)
-                self._on_queued()
-                skipped_count = 0
+
+        async def save(entry: EventAt, check: inbox.Check | None) -> None:
+            await self._database.run(self.queue, bookmark.at(entry.cursor), check)
+            self._on_queued()
+
+        await bookmarked_events.collect(rpc, topics.RECORD_KINDS, bookmark, self._check_for, save)
 
     def queue(self, bookmark: Bookmark, check: inbox.Check | None) -> None:
         """Store a position with its event's check, unless another gateway has passed it. This blocks."""

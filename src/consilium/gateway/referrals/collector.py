@@ -13,7 +13,6 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from consilium.client.events import Bookmark, EventCursor
 from consilium.client.operations.network.history import records_of
 from consilium.client.rpc import EventAt
 from consilium.client.rpc.patient_requests import NOTICE_RECORDS_MAX
@@ -42,7 +41,7 @@ from consilium.gateway.referrals.own_records import (
     read_own,
     versions_of,
 )
-from consilium.gateway.subscriptions.event_collector import CURSOR_SAVE_INTERVAL
+from consilium.gateway.shared import bookmarked_events
 from consilium.ingest.matching.following_events import is_historical
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger import codec
@@ -73,19 +72,16 @@ class Collector:
     async def follow(self) -> None:
         """Handle the ledger's events until cancelled. Raises Refused during an outage, and the next call resumes."""
         rpc, stored = self._institution.rpc, await self._database.query(self._bookmark)
-        bookmark = await Bookmark.resume(rpc, stored)
+        bookmark = await bookmarked_events.resume(rpc, _KINDS, stored)
         if stored is None:
-            bookmark = bookmark.at((await EventCursor.from_now(rpc, _KINDS)).position)
             await self._database.run(self._store, [], str(bookmark), False)
-        skipped_count = 0
-        async for entry in EventCursor(rpc, _KINDS, after=bookmark.position).follow():
-            findings = await self._findings_in(entry)
-            skipped_count += 1
-            if findings or skipped_count >= CURSOR_SAVE_INTERVAL:
-                position, has_new_access = str(bookmark.at(entry.cursor)), entry.event.kind in _ACCESS_KINDS
-                await self._database.run(self._store, findings, position, has_new_access)
-                self._on_change()
-                skipped_count = 0
+
+        async def save(entry: EventAt, findings: list[_Finding]) -> None:
+            position, has_new_access = str(bookmark.at(entry.cursor)), entry.event.kind in _ACCESS_KINDS
+            await self._database.run(self._store, findings, position, has_new_access)
+            self._on_change()
+
+        await bookmarked_events.collect(rpc, _KINDS, bookmark, self._findings_in, save)
 
     async def take_notices(self) -> None:
         """Add the records that other members' notices name. Whether they belong is checked when they are read."""

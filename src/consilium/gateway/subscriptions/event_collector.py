@@ -17,6 +17,7 @@ from consilium.client.events import EventCursor, fork_since
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.results import EventAt
 from consilium.gateway.consent.drafts import Drafts, ProposalEntry
+from consilium.gateway.shared.bookmarked_events import CURSOR_SAVE_INTERVAL
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.subscriptions import requests, topics
 from consilium.gateway.subscriptions.list_filters import ListFilters
@@ -27,8 +28,6 @@ from consilium.runtime.periodic import Failure, Tolerance, periodically
 
 RECONNECT_DELAY_S: Final = 1.0
 START_TIMEOUT_S: Final = 10.0
-CURSOR_SAVE_INTERVAL: Final = 1_000
-"""The cursor is also saved after this many irrelevant events."""
 SCAN_INTERVAL_S: Final = 1.0
 
 _log = structlog.get_logger("gateway")
