@@ -4,7 +4,7 @@
     scripts/mutants --hand 3 --random 3     three of each kind, selected by the same seed
     scripts/mutants --only "ring"           mutants whose name contains this text
     scripts/mutants --list                  list the mutants and their locations
-    scripts/mutants --network               faults of the product, which the network simulator must find from a random seed
+    scripts/mutants --network               product faults that the network simulator must find from a random seed
 
 The exit status is 1 if a mutant survives, and 2 if a test or suite that killed a mutant also fails without it.
 """

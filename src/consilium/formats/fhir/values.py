@@ -61,7 +61,7 @@ def references(resource: Resource) -> Iterator[tuple[str, str]]:
             unvisited += element
 
 
-def named_objects(value: Any, name: str = "") -> Iterator[tuple[str, dict[str, Any]]]:
+def named_objects(value: Any, name: str = "") -> Iterator[tuple[str, Mapping[str, Any]]]:
     """Yield every JSON object in a value, with the name of the element that holds it."""
     if isinstance(value, dict):
         yield name, value

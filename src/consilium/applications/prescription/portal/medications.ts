@@ -1,4 +1,4 @@
-// Supplies the patient's prescriptions to the portal's medication list (web/portal/parts/hooks.ts).
+// Supplies the patient's prescriptions to the portal's medication list (web/portal/chart/prescriptions.ts).
 
 import { html, nothing } from "lit";
 import { Refused, isAway } from "consilium-web/client/refused.js";
@@ -7,7 +7,7 @@ import { tagged } from "consilium-web/client/hash.js";
 import { parseFhir } from "consilium-web/clinical/index.ts";
 import { toHex } from "consilium-web/msgpack.js";
 import type { PortalRecord } from "consilium-web/portal/chart/context.ts";
-import type { Prescriptions } from "consilium-web/portal/chart/prescriptions.ts";
+import type { Prescriptions } from "consilium-web/portal/parts/hooks.ts";
 import type { PersonStorage } from "consilium-web/portal/home.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
