@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.testkit.simulation.actions import blocks, charts, consents, erasures, merges, operations
 from consilium.testkit.simulation.actions.people import chart_readers, clinicians
-from consilium.testkit.simulation.declarations import Action, Skip, pick
+from consilium.testkit.simulation.declarations import BUILT_IN_PACKAGE, Action, Skip, pick
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL
 from consilium.testkit.simulation.world import World
@@ -77,7 +77,7 @@ def _rounds(
 ) -> Iterator[TimedActions]:
     with suppress(Skip):
         if rng.random() < PLANNED_SHARE:
-            yield from _planned_rounds(action, world, rng)
+            yield from _planned_rounds(action, action_types, world, rng)
             return
     actions = _random_overlap(action, action_types, world, rng)
     # A story has few patients to erase, so an erasure that is drawn for a plain read or write gets its own race.
@@ -88,7 +88,9 @@ def _rounds(
         yield actions
 
 
-def _planned_rounds(action: Action, world: World, rng: Random) -> Iterator[TimedActions]:
+def _planned_rounds(
+    action: Action, action_types: Sequence[type[Action]], world: World, rng: Random
+) -> Iterator[TimedActions]:
     """Yield the rounds of a race whose order matters. Raises Skip, before the first round, if there is none."""
     match action:
         case consents.Grant() if rng.random() < REVOKED_SHARE:
@@ -102,10 +104,7 @@ def _planned_rounds(action: Action, world: World, rng: Random) -> Iterator[Timed
             category = min(consents.categories_in(action.scope))
             yield from _read_during(action, action.reader, category, world, rng)
         case erasures.ErasePatient():
-            writers = clinicians(world)[:2]
-            for writer in writers:  # A login would often delay the write until the erasure has ended.
-                yield [(0, charts.ReadAtGateway(writer, action.patient, "a search for diagnoses"))]
-            yield _writes_during(action, writers, [action.patient], rng)
+            yield from _work_during(action, action_types, world, rng)
         case merges.MergePatients():
             writers = _clinicians_at(action.hospital, world)
             yield _writes_during(action, writers, [action.survivor, action.retired], rng)
@@ -144,6 +143,45 @@ def _read_during(
     yield [(0, read)]
 
 
+def _work_during(
+    erasure: erasures.ErasePatient, action_types: Sequence[type[Action]], world: World, rng: Random
+) -> Iterator[TimedActions]:
+    """Let a clinician and the applications store data about a patient, first before the erasure and then during it.
+
+    The first round also logs the staff in. Otherwise, their requests would often arrive after the erasure.
+    """
+    writer = pick(rng, clinicians(world))
+    types = [
+        choice
+        for choice in action_types
+        if not choice.__module__.startswith(BUILT_IN_PACKAGE) and choice.weight
+    ]
+
+    def choose_work() -> list[Action]:
+        work: list[Action] = [charts.Write(writer, erasure.patient, GENERAL, new_marker(rng))]
+        for rival in _candidates(types, world, rng):
+            is_aimed = erasure.patient in _patients_of(rival, world)
+            if is_aimed and all(_can_join(rival, other, world) for other in (erasure, *work)):
+                work.append(rival)
+        return work[: max(RIVAL_COUNTS)]
+
+    yield [(0, action) for action in choose_work()]
+    span_ms = rng.choice(PLANNED_SPANS_MS)
+    yield [
+        (rng.randrange(span_ms), erasure),
+        *((rng.randrange(span_ms // 2), action) for action in choose_work()),
+    ]
+
+
+def _candidates(types: Sequence[type[Action]], world: World, rng: Random) -> Iterator[Action]:
+    """Yield random actions that are possible now."""
+    for action_type in (
+        rng.choices(types, [choice.weight for choice in types], k=CHOICES_MAX) if types else ()
+    ):
+        with suppress(Skip):
+            yield action_type.choose(world, rng)
+
+
 def _writes_during(action: Action, writers: list[str], patients: list[str], rng: Random) -> TimedActions:
     span_ms = rng.choice(SPANS_MS)
     writes = [
@@ -165,19 +203,22 @@ def _random_overlap(
     for index in range(rng.choice(RIVAL_COUNTS) if action_types else 0):
         is_aimed = index == 0 or rng.random() < AIMED_SHARE
         types = targets if targets and index == 0 else action_types
-        for rival_type in rng.choices(types, [choice.weight for choice in types], k=CHOICES_MAX):
-            with suppress(Skip):
-                rival = rival_type.choose(world, rng)
-                if isinstance(rival, consents.Grant | blocks.Block):  # Otherwise, two new ones have one name.
-                    rival = msgspec.structs.replace(rival, name=f"{rival.name}.{index + 1}")
-                is_off_target = is_aimed and patients and not patients & _patients_of(rival, world)
-                if index == 0 and rival_type is type(action):  # Two dispenses must use one prescription.
-                    is_off_target = is_off_target or _items_of(rival, world) != _items_of(action, world)
-                if not is_off_target and all(_can_join(rival, other, world) for other in actions):
-                    actions.append(rival)
-                    break
+        for rival in (_with_own_name(choice, index + 1) for choice in _candidates(types, world, rng)):
+            is_off_target = is_aimed and patients and not patients & _patients_of(rival, world)
+            if index == 0 and type(rival) is type(action):  # Two dispenses must use one prescription.
+                is_off_target = is_off_target or _items_of(rival, world) != _items_of(action, world)
+            if not is_off_target and all(_can_join(rival, other, world) for other in actions):
+                actions.append(rival)
+                break
     span_ms = RESTORE_SPAN_MS if isinstance(action, operations.Restore) else rng.choice(SPANS_MS)
     return [(rng.randrange(span_ms) if member.is_interruptible else 0, member) for member in actions]
+
+
+def _with_own_name(rival: Action, number: int) -> Action:
+    """Rename a new consent or block, because all those of one round choose the same name."""
+    if isinstance(rival, consents.Grant | blocks.Block):
+        return msgspec.structs.replace(rival, name=f"{rival.name}.{number}")
+    return rival
 
 
 def _items_of(action: Action, world: World) -> set[str]:

@@ -59,7 +59,7 @@ def rpc_calls(loop: SimulatedLoop, *, uses_http: bool) -> list[Replacement]:
         (transport, "_request_ids", count(1)),
         (Database, "run", _delayed(loop, Database.run, "database write")),
         (Bulkhead, "run", _delayed(loop, Bulkhead.run, "thread")),
-        (asyncio, "to_thread", _delayed(loop, asyncio.to_thread, "thread")),
+        (asyncio, "to_thread", _delayed(loop, asyncio.to_thread, "computation")),
     ]
 
 
