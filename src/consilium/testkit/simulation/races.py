@@ -14,8 +14,17 @@ from typing import Final
 
 import msgspec
 
-from consilium.testkit.simulation.actions import blocks, charts, consents, erasures, merges, operations
-from consilium.testkit.simulation.actions.people import chart_readers, clinicians
+from consilium.testkit.simulation.actions import (
+    blocks,
+    charts,
+    clock,
+    consents,
+    deaths,
+    erasures,
+    merges,
+    operations,
+)
+from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers, clinicians
 from consilium.testkit.simulation.declarations import BUILT_IN_PACKAGE, Action, Skip, pick
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL
@@ -114,6 +123,8 @@ def _planned_rounds(
             writer, patient = pick(rng, _clinicians_at(action.member, world)), pick(rng, world.model.patients)
             yield [(0, action)]
             yield [(0, charts.Write(writer, patient, GENERAL, new_marker(rng)))]
+        case _ if not action.is_interruptible and action.__struct_fields__ == ("patient",):
+            yield from _read_after(action, pick(rng, _patients_of(action, world)), world, rng)
         case _:
             raise Skip
 
@@ -141,6 +152,19 @@ def _read_during(
     read, span_ms = rng.choice(reads), rng.choice(PLANNED_SPANS_MS)
     yield [(rng.randrange(span_ms // 4), read), (rng.randrange(span_ms), change)]
     yield [(0, read)]
+
+
+def _read_after(event: Action, patient: str, world: World, rng: Random) -> Iterator[TimedActions]:
+    """Share a new record before an event that may end consents, such as a lost phone, and request it afterwards."""
+    reader = pick(rng, clinicians(world))
+    colleagues = _clinicians_at(world.person(reader).institution, world)
+    writer = pick(rng, [name for name in clinicians(world) if name not in colleagues])
+    grant = consents.Grant(f"consent {len(world.model.consents) + 1}", patient, reader, GENERAL, days=400)
+    yield [(0, grant), (0, charts.Write(writer, patient, GENERAL, new_marker(rng)))]
+    yield [(0, event)]
+    if isinstance(event, deaths.Die) and rng.choice((True, False)):
+        yield [(0, clock.PassTime(hours=(deaths.VETO_MS // DAY_MS + 1) * 24))]
+    yield [(0, charts.ReadAtGateway(reader, patient, "$everything"))]
 
 
 def _work_during(
