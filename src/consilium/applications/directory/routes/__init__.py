@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import PUBLIC, Context, Request, Response, Route, Routes
+from consilium.appkit import PUBLIC, Context, Request, Response, Route, RouteError, Routes
 from consilium.applications.directory.client import catalogue
 from consilium.applications.directory.errors import NOT_FOUND
 from consilium.applications.directory.formats.listing import Resource
@@ -81,7 +81,7 @@ async def bulk_publish(context: Context, request: Request) -> Response:
     Its files are always complete. A polling client may still send `_since`, so the manifest names it as ignored.
     """
     if unknown_names := sorted(request.query.keys() - {"_since", "_format", "_pretty"}):
-        raise Refused("gateway.bad_request", f"{unknown_names[0][:100]}: unknown parameter")
+        raise RouteError(Refused("cli.bad_value", f"{unknown_names[0][:100]}: unknown parameter"), 400)
     manifest = {
         "transactionTime": dates.format_instant((await _snapshot(context)).time_ms),
         "request": f"{context.base_url}/fhir/$bulk-publish",
