@@ -31,11 +31,11 @@ DELAYS_S: Final = (0.0,) * 30 + (0.001, 0.002, 0.003, 0.005, 0.008, 0.013, 0.02,
 """The delays of calls while actions overlap. During the longest ones, another action can begin and end."""
 Pause = Literal["request", "response", "database write", "computation", "thread"]
 """The places at which a call can be delayed."""
-SLOW_PAUSES: Final[tuple[Pause | None, ...]] = (None, None, "response", "database write", "computation")
+SLOW_PAUSES: Final[tuple[Pause | None, ...]] = ("response", *(None, "database write", "computation") * 3)
 SLOW_DELAYS_S: Final = {
     "response": (0.0, 0.0, 0.05, 0.2),
     "database write": (0.0, 0.0, 0.1, 1.1, 1.1),
-    "computation": (0.0, 0.0, 0.4),
+    "computation": (0.1, 0.4),
 }
 """In some overlaps, one kind of call is slow at the gateways, so that a check is long past when they act on it.
 

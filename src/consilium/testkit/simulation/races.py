@@ -34,12 +34,16 @@ RIVAL_COUNTS: Final = (0, 1, 2, 3, 3, 4, 4)
 AIMED_SHARE: Final = 0.6
 PLANNED_SHARE: Final = 0.8
 """How often an action that has a planned race gets it, instead of random rivals."""
-REVOKED_SHARE: Final = 0.3
+REVOKED_SHARE: Final = 0.6
 """How often a consent that begins a round is revoked in a race right afterwards."""
 CHOICES_MAX: Final = 40
 SPANS_MS: Final = (5, 60, 60, 200)
 """The periods within which overlapping actions begin. A transaction takes about 30 ms."""
 PLANNED_SPANS_MS: Final = (60, 300, 900)
+DURING_READ_MS: Final = ((-30, 150), (150, 600), (150, 600))
+"""When a change begins, relative to a read. A read takes about 100 ms, or 600 ms at a slow gateway."""
+NEW_RECORD_SHARE: Final = 0.3
+"""How often such a read first races with a new record, which the next read must show."""
 RESTORE_SPAN_MS: Final = 2_500
 
 _READS: Final = (charts.ReadAtGateway, charts.ReadWithKey)
@@ -148,10 +152,11 @@ def _read_during(
             for route in ("$everything", "$everything", "a search for diagnoses")
         ),
     ]
-    # A read takes longer than a change, so it usually begins first.
-    read, span_ms = rng.choice(reads), rng.choice(PLANNED_SPANS_MS)
-    yield [(rng.randrange(span_ms // 4), read), (rng.randrange(span_ms), change)]
-    yield [(0, read)]
+    read, new_record = rng.choice(reads), charts.Write(writer, change.patient, category, new_marker(rng))
+    rivals: list[Action] = [new_record, change] if rng.random() < NEW_RECORD_SHARE else [change]
+    for rival in rivals:
+        yield [(0, read), (rng.randrange(*rng.choice(DURING_READ_MS)), rival)]
+        yield [(0, read)]
 
 
 def _read_after(event: Action, patient: str, world: World, rng: Random) -> Iterator[TimedActions]:
