@@ -91,6 +91,8 @@ class MatchedPatient:
     patient: KnownPerson
     notes: tuple[str, ...] = ()
     confirmation: Confirmation | None = None
+    is_unregistered: bool = False
+    """Whether the account was specified, and the journal did not know it yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,8 +137,6 @@ class PatientMatcher:
         self._main_keys_by_key: dict[PatientKey, dict[PatientKey, None]] = {}
         """Maps each patient key (a hashed record number) to the primary keys of the patients who have it."""
         self._matches_by_file: dict[bytes, MatchedPatient] = {}
-        self._unregistered_account = b""
-        """The specified account, if the journal did not know it when this run began."""
 
     @property
     def has_specified_account(self) -> bool:
@@ -152,14 +152,15 @@ class PatientMatcher:
         """
         match = self._matches_by_file.get(file.sha256)
         if match is None or self._is_overtaken(match):
-            match = self._matches_by_file[file.sha256] = self._match(file)
+            account = match.patient.identity if match else self._choice.patient
+            match = self._matches_by_file[file.sha256] = self._match(file, account)
             self.adopt(file, match)
         return match
 
     def _is_overtaken(self, match: MatchedPatient) -> bool:
         """Return whether another process has registered the account since, so that the file needs a new check."""
-        account = self._unregistered_account
-        return bool(account) and self._journal.person(account) not in (None, match.patient.person)
+        patient = match.patient
+        return match.is_unregistered and self._journal.person(patient.identity) not in (None, patient.person)
 
     def adopt(self, file: Document, owner: MatchedPatient) -> None:
         """Remember which patient a file belongs to, unless the file is already matched.
@@ -197,14 +198,16 @@ class PatientMatcher:
 
     # --- matching -----------------------------------------------------------------------------------------------------
 
-    def _match(self, file: Document) -> MatchedPatient:
+    def _match(self, file: Document, specified_account: bytes | None) -> MatchedPatient:
         entry = file.bundle.patient
         patient = json.loads(entry.raw)
         identifiers = says_who(patient, entry.full_url, self._systems)
         source = source_of(file.bundle, is_own_patient=self._choice.basis == "reference")
         incoming = _Candidate(file, identifiers, patient, source)
-        if self._choice.patient is not None:
-            return self._match_specified(incoming, self._choice.patient)
+        if specified_account is not None:
+            stored_patient = self._journal.find_person(specified_account)
+            match = self._match_specified(incoming, specified_account, stored_patient)
+            return replace(match, is_unregistered=stored_patient is None)
         number_matches = self._find_by_number(identifiers)
         if self._choice.new:
             return self._new_patient(incoming, is_number_taken=bool(number_matches))
@@ -214,9 +217,11 @@ class PatientMatcher:
             or self._match_legacy_key(incoming)
         )
 
-    def _match_specified(self, incoming: _Candidate, identity: bytes) -> MatchedPatient:
+    def _match_specified(
+        self, incoming: _Candidate, identity: bytes, stored_patient: KnownPerson | None
+    ) -> MatchedPatient:
         """Check the file against the account that the operator specified."""
-        patient = self._find_by_account(identity)
+        patient = self._latest_details(stored_patient) if stored_patient else self._find_by_account(identity)
         other_accounts = {
             stored_patient.identity
             for key in incoming.identifiers.keys
@@ -226,7 +231,6 @@ class PatientMatcher:
             # The queue may accept a registration during this import, which must not write older demographics back.
             patient = patient._replace(traits=None)
         if patient is None:
-            self._unregistered_account = identity
             key = self._choose_key(incoming, is_number_taken=bool(other_accounts))
             patient = KnownPerson(identity, key, (), read_traits({}, secrets.token_bytes(SALT_BYTES)))
         if self._wallet_account(patient.person) != identity:

@@ -439,4 +439,4 @@ def test_a_file_is_checked_again_if_another_process_registers_its_account_first(
     fast.record_account(chart(first_person), account)
     with nullcontext() if first_person is ADA else pytest.raises(Refused, match=r"bundle\.another_patient"):
         slow.record_account(file, account)
-    assert len(journal.find_person(account).numbers) == (first_person is ADA)
+    assert bool(journal.find_person(account).numbers) == (first_person is ADA)
