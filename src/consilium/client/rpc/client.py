@@ -284,7 +284,8 @@ class RpcClient:
 
         async def long_poll() -> values.CommittedValue:
             remaining_s = max(0.0, min(WAIT_SLICE_S, deadline_s - monotonic_s()))
-            params = {"id": transaction.hex(), "timeout_ms": int(remaining_s * 1_000), "certified": certified}
+            timeout_ms = math.ceil(remaining_s * 1_000)  # A wait of 0 ms would be repeated without a pause.
+            params = {"id": transaction.hex(), "timeout_ms": timeout_ms, "certified": certified}
             return await self._call(
                 "transaction.wait", params, values.CommittedValue, timeout_s=remaining_s + WAIT_SPARE_S
             )
