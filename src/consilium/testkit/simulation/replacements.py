@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
-import shutil
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +19,7 @@ from nacl.pwhash import argon2id
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.local_client import LocalClient
 from consilium.client.wallet.file import LOCAL_COST
+from consilium.node.stores import housekeeping
 from consilium.runtime.net.listener import PortListener
 from consilium.testkit.simulation.loop import SimulatedLoop, accept_connections, open_port, submit_inline
 from consilium.testkit.simulation.randomness import Replacement, seeded_randomness
@@ -45,7 +46,9 @@ SETTINGS: Final[dict[str, dict[str, Any]]] = {
     "gateway": {"recorder_process": False},
     "login": {"demo": True},
 }
-DISK_USAGE: Final = SimpleNamespace(total=2**40, used=2**39, free=2**39)
+FILE_SYSTEM: Final = SimpleNamespace(
+    f_frsize=4_096, f_blocks=2**28, f_bfree=2**27, f_bavail=2**27, f_flag=0, f_files=0
+)
 
 _derive_key: Final = argon2id.kdf
 
@@ -65,7 +68,8 @@ def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = False) -> 
         (time, "time_ns", loop.wall_ns),
         *((time, name, loop.time) for name in ("monotonic", "perf_counter", "thread_time")),
         (aiohttp.connector, "monotonic", loop.time),
-        (shutil, "disk_usage", lambda path: DISK_USAGE),
+        (os, "statvfs", lambda path: FILE_SYSTEM),
+        (housekeeping, "folder_bytes", lambda path: 0),  # LevelDB compacts in a real thread.
         (argon2id, "kdf", _derive_key_cheaply),
         (asyncio, "wrap_future", loop.wrap_future),
         (ThreadPoolExecutor, "submit", submit_inline),

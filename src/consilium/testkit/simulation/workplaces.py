@@ -130,7 +130,10 @@ def staff_rule(
 
     def rule(reader: Person) -> Answer:
         # The manual does not say whether the denial of a whole institution reaches its registers.
-        employer_may_read = None if is_denied(reader.institution) is not False else True
+        has_other_denial = is_denied(reader.institution) is not False or model.has_merged_block(
+            patient, reader
+        )
+        employer_may_read = None if has_other_denial else True
         employers = {name.partition("-")[0] for name in readers}
         is_colleague = reader.institution in employers and reader.name.partition("-")[2] in other_jobs
         return all_of(
