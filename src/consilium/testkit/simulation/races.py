@@ -34,15 +34,18 @@ RIVAL_COUNTS: Final = (0, 1, 2, 3, 3, 4, 4)
 AIMED_SHARE: Final = 0.6
 PLANNED_SHARE: Final = 0.8
 """How often an action that has a planned race gets it, instead of random rivals."""
-REVOKED_SHARE: Final = 0.6
+REVOKED_SHARE: Final = 0.3
 """How often a consent that begins a round is revoked in a race right afterwards."""
+NARROW_TYPES_MAX: Final = 12
+NARROW_REPEATS: Final = 6
+"""A story with only the basic actions repeats that race, because few timings reach the end of a read."""
 CHOICES_MAX: Final = 40
 SPANS_MS: Final = (5, 60, 60, 200)
 """The periods within which overlapping actions begin. A transaction takes about 30 ms."""
 PLANNED_SPANS_MS: Final = (60, 300, 900)
 DURING_READ_MS: Final = ((-30, 150), (150, 600), (150, 600))
 """When a change begins, relative to a read. A read takes about 100 ms, or 600 ms at a slow gateway."""
-NEW_RECORD_SHARE: Final = 0.3
+NEW_RECORD_SHARE: Final = 0.5
 """How often such a read first races with a new record, which the next read must show."""
 RESTORE_SPAN_MS: Final = 2_500
 
@@ -89,7 +92,7 @@ def _rounds(
     action: Action, action_types: Sequence[type[Action]], world: World, rng: Random
 ) -> Iterator[TimedActions]:
     with suppress(Skip):
-        if rng.random() < PLANNED_SHARE:
+        if not action_types or rng.random() < PLANNED_SHARE:
             yield from _planned_rounds(action, action_types, world, rng)
             return
     actions = _random_overlap(action, action_types, world, rng)
@@ -105,11 +108,14 @@ def _planned_rounds(
     action: Action, action_types: Sequence[type[Action]], world: World, rng: Random
 ) -> Iterator[TimedActions]:
     """Yield the rounds of a race whose order matters. Raises Skip, before the first round, if there is none."""
+    is_narrow = len(action_types) <= NARROW_TYPES_MAX
     match action:
-        case consents.Grant() if rng.random() < REVOKED_SHARE:
-            yield [(0, action)]
-            if action.name in world.state(consents.ConsentIds):
-                yield from _rounds(consents.Revoke(action.patient, action.name), (), world, rng)
+        case consents.Grant() if is_narrow or rng.random() < REVOKED_SHARE:
+            for _ in range(NARROW_REPEATS if is_narrow else 1):
+                name = f"consent {len(world.model.consents) + 1}"
+                yield [(0, msgspec.structs.replace(action, name=name))]
+                if name in world.state(consents.ConsentIds):
+                    yield from _rounds(consents.Revoke(action.patient, name), (), world, rng)
         case consents.Revoke():
             consent = world.model.consents[action.name]
             yield from _read_during(action, consent.grantee, min(consent.categories), world, rng)
@@ -144,7 +150,6 @@ def _read_during(
     employers = {name: world.person(name).institution for name in chart_readers(world)}
     reader = pick(rng, [name for name, employer in employers.items() if grantee in (name, employer)])
     writer = pick(rng, [name for name in clinicians(world) if employers[name] != employers[reader]])
-    yield [(0, charts.Write(writer, change.patient, category, new_marker(rng)))]
     reads: list[Action] = [
         charts.ReadWithKey(reader, change.patient),
         *(
@@ -155,6 +160,8 @@ def _read_during(
     read, new_record = rng.choice(reads), charts.Write(writer, change.patient, category, new_marker(rng))
     rivals: list[Action] = [new_record, change] if rng.random() < NEW_RECORD_SHARE else [change]
     for rival in rivals:
+        # Without a new record, the read would end at once with the cached chart.
+        yield [(0, charts.Write(writer, change.patient, category, new_marker(rng)))]
         yield [(0, read), (rng.randrange(*rng.choice(DURING_READ_MS)), rival)]
         yield [(0, read)]
 
