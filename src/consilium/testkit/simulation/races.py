@@ -36,6 +36,8 @@ PLANNED_SHARE: Final = 0.8
 """How often an action that has a planned race gets it, instead of random rivals."""
 REVOKED_SHARE: Final = 0.3
 """How often a consent that begins a round is revoked in a race right afterwards."""
+ERASED_SHARE: Final = 0.3
+"""How often a patient erases a new record at once, while the gateway still has its own copy."""
 NARROW_TYPES_MAX: Final = 12
 NARROW_REPEATS: Final = 6
 """A story with only the basic actions repeats that race, because few timings reach the end of a read."""
@@ -122,6 +124,11 @@ def _planned_rounds(
         case blocks.Block():
             category = min(consents.categories_in(action.scope))
             yield from _read_during(action, action.reader, category, world, rng)
+        case charts.Write() if erasures.EraseRecord in action_types and rng.random() < ERASED_SHARE:
+            yield [(0, action)]
+            yield _random_overlap(
+                erasures.EraseRecord(action.patient, action.marker), action_types, world, rng
+            )
         case erasures.ErasePatient():
             yield from _work_during(action, action_types, world, rng)
         case merges.MergePatients():
