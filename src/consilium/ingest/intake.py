@@ -418,7 +418,8 @@ class Intake:
             )
         async with self._lease(patient):
             # The previous holder of the lease may have enrolled the patient, which changes their wallet.
-            patient, wallet = await self._account(owner, await asyncio.to_thread(self._wallet, owner))
+            owner, wallet_or_account = await asyncio.to_thread(self._match, file)
+            patient, wallet = await self._account(owner, wallet_or_account)
             return await self._import_matched(
                 file, owner, patient, wallet, progress, include_duplicates=again, run=None
             )
