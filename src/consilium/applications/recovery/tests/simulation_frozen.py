@@ -2,25 +2,27 @@
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.contracts.network import ballot
 from consilium.contracts.records import records
 from consilium.testkit.simulation.actions.charts import read_with_key
+from consilium.testkit.simulation.actions.filing import wait_for_batches
 from consilium.testkit.simulation.actions.inputs import admit_patient
 from consilium.testkit.simulation.actions.managed import expect_refusal
-from consilium.testkit.simulation.actions.people import DAY_MS
-from consilium.testkit.simulation.approvals import approve_proposal
+from consilium.testkit.simulation.actions.people import DAY_MS, clinicians
+from consilium.testkit.simulation.approvals import decide
 from consilium.testkit.simulation.backups import finish_repair
-from consilium.testkit.simulation.declarations import Action, require
+from consilium.testkit.simulation.declarations import Action, pick, require
+from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.network import RELOAD_S
 
-FREQUENCY = 0
-"""Only a saved story has this action, because the model of the other groups assumes a handover."""
+FREQUENCY = 0.15
+REMOVED = "South"
 WAITING_PERIOD_S = 3 * DAY_MS / 1_000
 
 
 class RecoverFrozenAccount(Action, frozen=True):
     """{clinician}'s hospital protects {name} ({marker}) and is removed, and two members recover the account."""
 
+    weight = 0.7
     is_interruptible = False
     clinician: str
     name: str
@@ -28,19 +30,28 @@ class RecoverFrozenAccount(Action, frozen=True):
 
     @classmethod
     def choose(cls, world, rng):
-        return require(None)
+        network = world.network
+        require(
+            not network.faults
+            and not network.is_on_old_protocol
+            and world.members == list(network.institutions)
+        )
+        clinician = pick(
+            rng, [name for name in clinicians(world) if world.person(name).institution == REMOVED]
+        )
+        return cls(clinician, "Gail", new_marker(rng))
 
     async def run(self, world):
         await admit_patient(world, self.clinician, self.name, self.marker)
         hospital, patient = world.institution(self.clinician), world.identity(self.name)
+        await sdk.recovery.back_up(world.session(self.name))
         await hospital.command("keys", "protect-patients")
         await world.settle()
+        await wait_for_batches(world)
         await finish_repair(world)
-        first, second, third = [member for member in world.network.members if member is not hospital]
-        removal = ballot.RemoveValidator(bytes.fromhex((await hospital.rpc.status())["node_id"]))
-        proposal, _ = await sdk.governance.propose(first.session, removal)
         hospital.has_left = True
-        await approve_proposal(world, proposal.hex(), [second, third])
+        first, second, *_ = world.network.members
+        await decide(world, "--remove-validator", (await hospital.rpc.status())["node_id"])
         await world.network.pause(RELOAD_S)
         await hospital.stop()
         await finish_repair(world)
@@ -58,6 +69,8 @@ class RecoverFrozenAccount(Action, frozen=True):
         await sdk.recovery.complete(first.session, patient, offer.key)
         world.wallets[self.name] = wallet
         world.person(self.name).states.add("recovered")
+        await world.settle()
+        await sdk.recovery.recommit(world.session(self.name))
         await world.settle()
         await read_with_key(world, self.name, self.name)
 

@@ -6,6 +6,7 @@ from functools import partial
 from random import Random
 from typing import Final, Self
 
+from consilium.contracts.network.key_switch import OWN_SPACING_MS, SPACING_MS
 from consilium.testkit.simulation.actions.filing import wait_for_batches
 from consilium.testkit.simulation.approvals import approve_proposal, resume_after_approvals
 from consilium.testkit.simulation.backups import (
@@ -132,6 +133,9 @@ class ReplaceNodeKey(_Procedure, frozen=True):
     weight = 0.3
 
     async def perform(self, world: World, institution: Institution) -> None:
+        await world.network.jump(
+            max(SPACING_MS, OWN_SPACING_MS) / 1_000
+        )  # An earlier replacement must be this old.
         command = partial(run_command, ["node", "new-key", str(institution.folder)])
         await resume_after_approvals(world, institution, command)
         await world.network.settle()
