@@ -32,10 +32,12 @@ class Backlogs:
         return PENDING_WRITES.format(self._count(member, f"{WAITING.name} WHERE is_batched")) in metrics
 
     def _count(self, member: Institution, rows: str) -> int:
-        if member.gateway not in self._connections:
-            uri = f"file:{member.folder / layout.FOLDER / layout.DATA_FILE}?mode=ro"
-            self._connections[member.gateway] = sqlite3.connect(uri, uri=True)
-        with suppress(sqlite3.OperationalError):  # A table may be created with its first row.
+        with suppress(
+            sqlite3.OperationalError
+        ):  # A gateway that is starting may lack its database or a table.
+            if member.gateway not in self._connections:
+                uri = f"file:{member.folder / layout.FOLDER / layout.DATA_FILE}?mode=ro"
+                self._connections[member.gateway] = sqlite3.connect(uri, uri=True)
             return int(
                 self._connections[member.gateway].execute(f"SELECT count(*) FROM {rows}").fetchall()[0][0]
             )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -34,6 +34,7 @@ class Participant:
     reads: set[Hashable] = field(default_factory=set)
     changes: set[Hashable] = field(default_factory=set)
     rival_changes: set[Hashable] = field(default_factory=set)
+    updates: list[Callable[[], None]] = field(default_factory=list)
 
     @property
     def rivals(self) -> list[Participant]:
@@ -68,6 +69,21 @@ def note_change(subject: Hashable) -> None:
         participant.changes.add(subject)
         for rival in participant.rivals:
             rival.rival_changes.add(subject)
+            for update in rival.updates:
+                update()
+
+
+def kept_current(compute: Callable[[], dict[str, Answer]]) -> dict[str, Answer]:
+    """Return computed answers, each of which becomes unknown if a rival changes it before the running action ends."""
+    answers, context = compute(), copy_context()
+
+    def update() -> None:
+        for name, answer in context.run(compute).items():
+            answers[name] = answer if answer == answers.get(name, False) else None
+
+    if participant := _participant.get():
+        participant.updates.append(update)
+    return answers
 
 
 def is_disturbed() -> bool:

@@ -210,8 +210,8 @@ def _problems(world: World, notice: Notice, views_by_clinician: dict[str, list[V
     owed_names = [name for name in views_by_clinician if model.owes(name, item)]
     reached_hospitals = {hospital for hospital, _, kind in notice.item_ids if kind in ("result", "referral")}
     for hospital in sorted(reached_hospitals - notice.closed_hospitals):
-        names = [name for name in owed_names if world.person(name).institution == hospital]
-        if names and not any(views_by_clinician[name] for name in names):
+        names = working_clinicians(world, hospital)  # Its owner may be somebody whose block is uncertain.
+        if set(names).intersection(owed_names) and not any(views_by_clinician[name] for name in names):
             yield f"{hospital} has lost the unacknowledged item for"
     if not notice.is_pending or notice.closed_hospitals or model.now_ms() - notice.sent_ms >= NEWS_MS_MAX:
         return

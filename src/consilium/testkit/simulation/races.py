@@ -120,7 +120,9 @@ def _planned_rounds(
                     yield from _rounds(consents.Revoke(action.patient, name), (), world, rng)
         case consents.Revoke():
             consent = world.model.consents[action.name]
-            yield from _read_during(action, consent.grantee, min(consent.categories), world, rng)
+            yield from _read_during(
+                action, consent.grantee, min(consent.categories, default=GENERAL), world, rng
+            )
         case blocks.Block():
             category = min(consents.categories_in(action.scope))
             yield from _read_during(action, action.reader, category, world, rng)

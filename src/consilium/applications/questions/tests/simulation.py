@@ -171,7 +171,7 @@ class Answer(_Step, frozen=True):
         if inquiry.use:
             # An interrupted attempt may have saved its answer, which this one then commits.
             earlier_includes = inquiry.use.includes
-            includes = {
+            includes |= {
                 patient: answer if answer == earlier_includes.get(patient, False) else None
                 for patient, answer in includes.items()
             }

@@ -13,6 +13,7 @@ from consilium.testkit.simulation.actions.consents import ConsentIds
 from consilium.testkit.simulation.actions.people import DAY_MS
 from consilium.testkit.simulation.attempts import expect_sum
 from consilium.testkit.simulation.declarations import LOGGED_ONCE, Action, invariant, pick, require
+from consilium.testkit.simulation.facts import kept_current
 from consilium.testkit.simulation.model import Answer, Fact, Provision, all_of, any_of, negate
 from consilium.testkit.simulation.world import World
 
@@ -60,14 +61,16 @@ def next_consent_name(world: World) -> str:
 def permits_research(world: World) -> dict[str, Answer]:
     """Return for each patient whether RESEARCHER may use their general records now. A death does not end that."""
     model, consents = world.model, world.state(ResearchConsents)
-    return {
-        patient: all_of(
-            any_of(model.is_in_force(entry) for entry in consents if entry.patient == patient),
-            negate(model.is_blocked(patient, RESEARCHER)),
-            negate(world.person(patient).erased.holds),
-        )
-        for patient in model.accounts
-    }
+    return kept_current(
+        lambda: {
+            patient: all_of(
+                any_of(model.is_in_force(entry) for entry in consents if entry.patient == patient),
+                negate(model.is_blocked(patient, RESEARCHER)),
+                negate(world.person(patient).erased.holds),
+            )
+            for patient in model.accounts
+        }
+    )
 
 
 class AllowResearch(Action, frozen=True):
