@@ -120,8 +120,8 @@ class ComeOfAge(Action, frozen=True):
     async def run(self, world: World) -> None:
         require(not world.network.faults and world.model.is_active(self.patient))
         require(world.state(Birthdays).pop(self.patient, None))
-        endings = [entry.revoked for entry in _appointments(world) if entry.patient == self.patient]
-        with world.changing(*endings):
+        grants = (*_appointments(world), *world.model.consents.values())  # Her parent has held the wallet.
+        with world.changing(*(entry.revoked for entry in grants if entry.patient == self.patient)):
             await claim_account(world, self.patient)
         world.person(self.patient).states ^= {MINOR, "came of age"}
 
