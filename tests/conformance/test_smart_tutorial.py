@@ -60,8 +60,8 @@ async def test_the_tutorial_shows_another_hospitals_chart(home, node_tools, brow
         await page.goto(f"{site}/index.html?iss={endpoint}")
         await page.get_by_label("Log in as").select_option("Dr. Lee")
         await page.get_by_role("button", name="Log in").click()
-        await page.get_by_label("Patient’s id").fill(patient)
-        await page.get_by_role("button", name="Open the chart").click()
+        await page.get_by_label("record number or ID").fill(patient)
+        await page.get_by_role("button", name="Find the patient").click()
         await expect(page.get_by_role("heading")).to_have_text("Ada Lindqvist", timeout=TIMEOUT_MS)
         allergy = page.get_by_role("listitem").first
         await expect(allergy).to_contain_text("Allergy to penicillin (source: did:", timeout=TIMEOUT_MS)

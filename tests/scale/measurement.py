@@ -23,6 +23,8 @@ from aiohttp import web
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoSite
 from consilium.appkit.policy.operations import OperationClass
+from consilium.applications.questions.formats import engine
+from consilium.applications.questions.tests.simulation import count_in_process
 from consilium.client.events import events_of
 from consilium.database.managed_wallets import WALLETS
 from consilium.gateway.oversight.routes import with_built_in
@@ -210,6 +212,7 @@ def main() -> None:
         Logs(errors.append).capturing(),
         meter.installed(),
         lowered_limits(),
+        patch.object(engine, "_run", count_in_process),  # The simulated loop cannot wait for a real process.
         asyncio.Runner(loop_factory=lambda: loop) as runner,
     ):
         json.dump(runner.run(run(Path(folder))), sys.stdout, indent=1)

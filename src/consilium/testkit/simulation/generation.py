@@ -14,6 +14,8 @@ from consilium.testkit.simulation.races import with_rivals
 from consilium.testkit.simulation.world import World
 
 CHOICES_MAX: Final = 200
+UNUSED_GROUP_SHARE: Final = 0.4
+"""How often a round prefers a group that has had no action yet, so that the selected features really meet."""
 BASIC_GROUPS: Final = ("charts", "clock", "consents", "disclosures", "people")
 """The groups that join the named ones. The list is fixed, so that a new group changes no test's story."""
 BREADTHS: Final = (0.25, 0.25, 0.5, 1.0, 2.5)
@@ -63,16 +65,20 @@ def generate(
     weights = [action.weight for action in action_types]
     opening = [action for action in action_types for _ in range(action.opening)]
     opening.sort(key=lambda action: action.founding_protocol is None)
-    index = 0
+    index, unused_types = 0, [action for action in action_types if action.weight]
     while index < step_count:
         # Each step has its own generator, so that one more random choice in an action changes no other step.
         rng = Random(f"step {seed} {index}")
         due_types = [action for action in action_types if action.is_due(world, rng)]
         drawn_types = rng.choices(action_types, weights, k=CHOICES_MAX)
+        if rng.random() < UNUSED_GROUP_SHARE:
+            drawn_types[:0] = rng.sample(unused_types, len(unused_types))
         actions: list[tuple[int, Action]] = []
         if action := _first_possible([*opening[index : index + 1], *due_types, *drawn_types], world, rng):
             actions = [(0, action)] if index < len(opening) else with_rivals(action, action_types, world, rng)
             yield Round(index, actions)
+        used_groups = {type(action).__module__ for _, action in actions}
+        unused_types = [action for action in unused_types if action.__module__ not in used_groups]
         index += len(actions) or 1
 
 

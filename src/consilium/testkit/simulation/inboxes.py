@@ -180,6 +180,14 @@ async def eventually(world: World, find_problem: Callable[[], Awaitable[str]]) -
 async def check_inboxes(world: World) -> None:
     """Let every clinician look at their inbox, and compare all inboxes with the model. No fault may be in effect."""
     await eventually(world, partial(_first_problem, world))
+    state = world.state(Inboxes)
+    if any(
+        notice.is_pending and notice.item.patient == patient and hospital not in notice.permitted_hospitals
+        for notice in state.notices.values()
+        for (hospital, patient), following in state.followings.items()
+        if following.clinician
+    ):
+        await world.network.pause(DELIVERY_POLL.first_s)  # A forbidden notice needs time to arrive too.
     for notice in world.state(Inboxes).notices.values():
         notice.is_pending = False
     for hospital in sorted({world.person(name).institution for name in working_clinicians(world)}):

@@ -58,7 +58,7 @@ def _derive_key_cheaply(size: int, passphrase: bytes, salt: bytes, **cost: int) 
 
 
 @contextmanager
-def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = False) -> Iterator[None]:
+def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = True) -> Iterator[None]:
     """Replace the parts of this process that have no argument or setting. Keys made meanwhile are predictable."""
     replacements: list[Replacement] = [
         *seeded_randomness(key_seed),

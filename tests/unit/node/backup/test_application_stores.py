@@ -15,7 +15,7 @@ from consilium.applications.claims.database.schema import (
     SHARED_CARDS,
 )
 from consilium.applications.claims.tests import store_fixtures as claims
-from consilium.applications.prescription.database.schema import DELIVERIES, DRAFTS, ORDERS
+from consilium.applications.prescription.database.schema import DELIVERIES, DRAFTS, ORDERS, RESTRICTIONS
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests import slip_store_fixtures as prescription
 from consilium.applications.questions.database.aggregations import AggregationTables
@@ -62,6 +62,7 @@ def fill(database):
         transaction.insert(INTERCHANGES, {"key": b"key", "control_number": 1, "time_ms": 1})
         transaction.insert(DRAFTS, row | {"waits_for": b"doctor", "until_ms": 1, "draft": value})
         transaction.insert(DELIVERIES, row | {"until_ms": 1, "delivery": value})
+        transaction.insert(RESTRICTIONS, row | {"due_ms": 1, "value": value})
         transaction.insert(ORDERS, row | {"state": "sent", "sent_ms": 1, "details": value})
 
 
