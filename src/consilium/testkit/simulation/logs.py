@@ -9,9 +9,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import contextmanager
 from typing import Any, Final, NoReturn
+from unittest.mock import patch
 
 import structlog
 
+from consilium.runtime.logging import setup
 from consilium.testkit.simulation.loop import current_process, is_killed
 
 LINES_MAX: Final = 2_000
@@ -36,7 +38,9 @@ class Logs(logging.Handler):
             cache_logger_on_first_use=False,
         )
         try:
-            yield
+            # A command would otherwise take over the log of every simulated process, also in later stories.
+            with patch.object(setup, "configure_logging"):
+                yield
         finally:
             root.handlers = handlers
             structlog.configure(**configuration)
