@@ -192,9 +192,12 @@ async def thursday_a_newborn_gets_her_name(week: Week) -> None:
     assert first["sensitive"] == 1
 
     named = {**baby, "name": [{"family": "Smith", "given": ["Mia"]}]}
+    registration = await week.bring(
+        week.file("name", named), CITY, *patients
+    )  # A result never renames a chart.
     later = await week.bring(week.file("mia", named, says("Observation", "Body weight")), CITY, *patients)
-    assert later["patient"] == first["patient"]
-    assert "Patient.name" in later["notes"][0]
+    assert later["patient"] == registration["patient"] == first["patient"]
+    assert "Patient.name" in registration["notes"][0]
 
 
 async def friday_two_accounts_are_linked_and_parted(week: Week) -> None:

@@ -184,6 +184,7 @@ def _prepare_child(command, environment, folder, start_new_session, streams):
     os.environ.update(environment)
     time.tzset()
     os.chdir(folder)
+    sys.orig_argv = command  # A node that requires hybrid TLS starts itself again.
     _set_command_line(command)
 
 
