@@ -298,7 +298,8 @@ async def follow_a_care_plan(visitor: Visitor, patient: Visitor) -> None:
     await page.get_by_role("button", name="Close", exact=True).click()
     await patient.turn_to("home")
     card = patient.page.locator(".plan-card", has_text="Care plan: Hypertension")
-    await card.locator("li", has_text="Collect ramipril").get_by_text("Upcoming").wait_for()
+    await card.locator("li", has_text="Kidney function").get_by_text("Due", exact=True).wait_for()
+    assert "Collect ramipril" not in await card.inner_text()  # Nobody has prescribed it.
     assert "Review visit" not in await card.inner_text()
     await patient.look("home-care-plan")
 

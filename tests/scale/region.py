@@ -79,7 +79,7 @@ class Region:
         # Some jobs go by the ledger's clock, which has only caught up when they run for the second time.
         for seconds in (after_s, 60):
             await self.network.jump(seconds)
-            await self.network.pause(JOBS_S)
+            await asyncio.sleep(JOBS_S)
 
     async def add_patients(self) -> None:
         """Add a batch of patients with charts, consents, logged reads and the applications' sample data."""

@@ -30,7 +30,7 @@ FIXED_SEEDS = {
     2: (50, "messages visit devices vaccination", "recovery families blocks"),
     3: (50, "trials datasets questions genomes rewards", "research"),
     4: (50, "agreements directory federation register timestamps", "feeds"),
-    12: (16, "recovery", ""),
+    12: (40, "recovery", ""),
     21: (26, "", "notices referrals faults"),
 }
 """The steps of each seed's story, the applications that it must reach, and the other groups that it may use.
