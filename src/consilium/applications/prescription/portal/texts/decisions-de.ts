@@ -34,7 +34,7 @@ export default {
   "decide.pending": "Ihre Entscheidung ist gespeichert, aber ein Rezept konnte noch nicht geändert werden. Consilium versucht es weiter. Rufen Sie in dringenden Fällen die Apotheke an.",
   "decide.prescribe": "Neue Dosierung verordnen",
   "reconcile.title": "Medikation prüfen",
-  "reconcile.due": "Medikation nach der Entlassung prüfen",
+  "reconcile.due": "Entlassmedikation",
   "reconcile.stay": "Diese Seite vergleicht die heutige Liste mit der vor der Aufnahme am {start} ({institution}).",
   "reconcile.noStay": "Die für Sie sichtbaren Einträge zeigen keine kürzliche Entlassung. Dies ist die heutige Liste.",
   "reconcile.letters": "Lesen Sie auch die Briefe der Klinik, denn die Liste zeigt keine Änderungen, die nur in einem Brief stehen.",
