@@ -24,8 +24,8 @@ NUMERIC = ("value", "doseQuantity", "rateQuantity", "quantity", "period", "low",
 AGE = ("445518008", "397659008")
 NONE_KNOWN = {"160245001", "716186003", "409137002", "429625007", "428607008"}
 US_CORE_CODES = {"85354-9", "8480-6", "8462-4", "29463-7", "8302-2", "9843-4", "8310-5", "59408-5", "2708-6"}
-US_CORE_CODES |= {"LP29684-5", "LP7839-6"}
-"""The codes that US Core requires beside a source's own, for a vital sign and for the category of a report."""
+US_CORE_CODES |= {"LP29684-5", "LP7839-6", "72166-2"}
+"""The codes that US Core requires beside a source's own, for a vital sign, a smoking status or a report's category."""
 CLINICAL_SYSTEMS = re.compile(r"snomed|loinc|rxnorm|icd|cvx|cpt|ndc|urn:oid|nci")
 STATEMENT = re.compile(r"/(act|observation|organizer|substanceAdministration)$")
 COUNTED = {
