@@ -9,14 +9,14 @@ Let `top` be the highest reported height. A voter at height h had committed h - 
 committed h - 2, and two quorums share an honest validator. So no vote was cast above `top` + 2. (A node that lost
 data under-reports its height and is not counted.) A validator whose vote log is lost or stale abstains up to that
 height. One with an intact log resumes where it stopped, so a network that stopped as a whole restarts immediately.
-The argument needs the validators of `top` + 2, so after a loss the node accepts a verdict only once it has `top`.
+The argument needs the validators of `top` + 2, so after a loss an answer counts only once the node has that peer's tip.
 docs/internals/consensus.md, "Restart" and "Recovery", describe what happens if more than f validators lose their logs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Annotated, Final
 
@@ -142,9 +142,11 @@ class VerifiedStatus:
         """Return this status merged with the votes that the same validator reported earlier."""
         if earlier_status is None:
             return self
-        return VerifiedStatus(
-            self.tip, tuple(latest_votes([*self.votes, *earlier_status.votes])), self.has_vote_log
-        )
+        return replace(self, votes=tuple(latest_votes([*self.votes, *earlier_status.votes])))
+
+    def counted_up_to(self, height: int) -> VerifiedStatus:
+        """Return this status, excluded from the quorum if its tip is above `height`. It can still raise the floor."""
+        return replace(self, has_vote_log=self.has_vote_log and self.tip <= height)
 
 
 def verify_status(

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Any, Final
 
 import structlog
@@ -116,19 +117,15 @@ class Restart:
 
     def status(self) -> dict[str, Any]:
         """Return whether this validator votes and the condition of its vote log at startup, for `NodeApi.status`."""
-        check_result = self.verdict
         return {
-            "memory": None if check_result is None else check_result.memory.value,
-            "from_height": None if check_result is None else check_result.floor,
+            "memory": None if self.verdict is None else self.verdict.memory.value,
+            "from_height": None if self.verdict is None else self.verdict.floor,
             "silent": self.silent,
         }
 
     @property
     def silent(self) -> str:
-        """A message that explains why this validator is not voting.
-
-        It is empty if the node votes or is not a validator.
-        """
+        """The reason why this validator is not voting. It is empty if the node votes or is not a validator."""
         context = self._executor.context
         if not self._validates or self._key not in context.validators:
             return ""
@@ -241,20 +238,22 @@ class Restart:
         )
         self._synchroniser.hint(peer, status.header.height)
         if verified_status is not None:
-            verified_status = VerifiedStatus(
-                verified_status.tip, self._current_votes(verified_status.votes), verified_status.has_vote_log
-            )
+            verified_status = replace(verified_status, votes=self._current_votes(verified_status.votes))
             self._answers[peer] = verified_status.merged_with(self._answers.get(peer))
             self._response_received.set()
 
     async def _compute_verdict(self) -> Verdict | None:
         status = await asyncio.to_thread(self._build_status, self._nonce, self._key, [])
+        # Another thread commits blocks, so read the height before the validator sets, and the store's tip after them.
+        known_tip, validator_sets = self._executor.context.height - 1, self._executor.coming_validators()
         # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
-        self._answers[self._key] = VerifiedStatus(status.header.height, self._current_votes(status.said))
-        check_result = judge(self._vote_log, self._answers, self._executor.coming_validators())
-        self._has_noticed_loss |= check_result is not None and check_result.memory in _LOSSES
-        if check_result and check_result.memory in _LOSSES and status.header.height < check_result.top:
-            check_result = None  # The missing blocks may name other validators, which must answer too.
+        own_status = VerifiedStatus(self._executor.store.tip.height, self._current_votes(status.said))
+        self._answers[self._key] = own_status.merged_with(self._answers.get(self._key))
+        check_result = judge(self._vote_log, self._answers, validator_sets)
+        if check_result is not None and check_result.memory in _LOSSES:
+            self._has_noticed_loss = True
+            answers = {key: answer.counted_up_to(known_tip) for key, answer in self._answers.items()}
+            check_result = judge(self._vote_log, answers, validator_sets)
         if any(peer_status.votes for peer_status in self._answers.values()):
             return check_result
         # A quorum that knew no block and no vote from this validator is conclusive. Blocks decided during the grace
@@ -330,11 +329,8 @@ class Restart:
         """Return whether this node's vote log is reliable and its chain has reached that log's height."""
         if self.verdict is not None and self.verdict.memory is not VoteLogState.INTACT:
             return tip_height + 1 >= self.verdict.floor
-        return (
-            not self._has_noticed_loss
-            and self._vote_log is not None
-            and tip_height + 1 >= self._vote_log.height
-        )
+        vote_log = self._vote_log
+        return not self._has_noticed_loss and vote_log is not None and tip_height + 1 >= vote_log.height
 
     def _validator_index(self, store: ChainStore, key: bytes, height: int) -> int | None:
         """Return a validator's index at a height, or None if it is not in that height's set or the set is unknown."""

@@ -151,7 +151,8 @@ RESTART_MUTANTS = [
         "restarts from chains that lack a change of validators",
         SET_CHANGE_WITH_LOSSES,
         FORK,
-        settings="OUTDATED_CHAIN FORKS_ONLY",
+        ("(holders) & (reached)", "(holders)"),
+        "FORKS_ONLY",
     ),
     Mutant(
         "one silent height instead of two",
@@ -171,7 +172,7 @@ RESTART_MUTANTS = [
         "a stale log passes as intact",
         TWO_LOSSES,
         FORK,
-        ("(has_log) && (is_covered)", "(has_log)"),
+        ("(has_log) && (is_covered) -> MAX", "(has_log) -> MAX"),
         "FORKS_ONLY",
     ),
     Mutant(

@@ -33,6 +33,9 @@ byte byzantine;
    `is_covered` means that the vote log covers every reported vote. */
 #define SILENT_HEIGHTS 2
 #define IS_NEW_NETWORK(has_log, top, reported) (!(has_log) && (top) == 0 && (reported) == 0)
+/* The answers that count towards the quorum. `holders` have a vote log, and the requester has the tips of `reached`. */
+#define COUNTED(has_log, is_covered, top, reported, answers, holders, reached) \
+  (IS_NEW_NETWORK(has_log, top, reported) -> (answers) : ((has_log) && (is_covered) -> (holders) : (holders) & (reached)))
 #define FLOOR(has_log, log_height, is_covered, top, reported) \
   (IS_NEW_NETWORK(has_log, top, reported) -> 1 : \
   ((has_log) && (is_covered) -> MAX((top) + 1, log_height) : \

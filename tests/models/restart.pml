@@ -92,43 +92,40 @@ proctype Replica(byte me) {
 #define knows_set(height) ( \
   validators_at(height) == validators_at(tip[FORGETFUL] + 1) || validators_at(height) == validators_at(tip[FORGETFUL] + 2))
 
-/* Each of these settings lifts a rule or a condition, and the chain then forks. */
-#ifndef OUTDATED_CHAIN /* After a loss, the requester's chain must reach the reported tips. */
-#define OUTDATED_CHAIN 0
-#endif
+/* This setting lifts a condition, and the chain then forks. */
 #ifndef LOSS_AFTER_UNNOTICED /* A validator that does not notice its loss is the one faulty validator from then on. */
 #define LOSS_AFTER_UNNOTICED 0
 #endif
 
-hidden byte peer, answers, holders, top, log_height, is_covered, is_founding, is_exempt, is_unnoticed;
+hidden byte peer, answers, holders, reached_peers, top, log_height, is_covered, is_founding, is_exempt, is_unnoticed;
 
 /* node/consensus/restart.py. All answers arrive at once, because a later answer could only raise the floor. Every peer
    whose tip is at most `tip_max` answers, because fewer answers with the same highest tip give the same floor or none.
    A Byzantine validator answers too, and reports nothing. */
 inline collect_answers() {
-  answers = 0; top = 0;
+  answers = 0; reached_peers = 0; top = 0;
   holders = BIT(FORGETFUL); /* The requester always counts itself. */
   for (peer : 0 .. N - 1) {
     if /* `verify_status` ignores a tip that an unknown set has signed. */
     :: tip[peer] <= tip_max && (tip[peer] <= tip[FORGETFUL] || knows_set(tip[peer])) ->
       answers = answers | BIT(peer);
       holders = holders | (has_reached_floor(peer) -> BIT(peer) : 0); /* `Status.remembers` */
+      reached_peers = reached_peers | (tip[peer] <= tip[FORGETFUL] -> BIT(peer) : 0); /* `counted_up_to` */
       top = MAX(top, tip[peer])
     :: else
     fi
   }
-  is_founding = IS_NEW_NETWORK(has_log, top, reported);
-  answers = (is_founding -> answers : holders)
+  is_founding = IS_NEW_NETWORK(has_log, top, reported)
 }
 
 inline judge() {
   log_height = (has_log -> tip[FORGETFUL] : 0);
   is_covered = reported <= log_height;
+  answers = COUNTED(has_log, is_covered, top, reported, answers, holders, reached_peers);
   /* A network can look new in its first two heights, or later if another wiped validator completes the quorum. */
   is_exempt = is_founding && (open_height <= 2 || !IS_QUORUM(holders, validators_at(1)));
   if
-  :: (IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2))
-      && (OUTDATED_CHAIN || (has_log && is_covered) || tip[FORGETFUL] >= top)) ->
+  :: IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2)) ->
     floor[FORGETFUL] = FLOOR(has_log, log_height, is_covered, top, reported);
     has_log = has_log && is_covered; /* A stale log is as good as none. */
     is_unnoticed = has_log || is_exempt;

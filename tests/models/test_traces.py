@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from consilium.consensus.restart import VerifiedStatus
 from tests.conftest import PROJECT
 from tests.models import spin, traces
 from tests.mutants import catalogue
@@ -78,3 +79,11 @@ def test_a_vote_for_a_proposal_without_the_highest_certificate_is_noticed(tmp_pa
     trace, outcome = traces.record(STALE_JUSTIFIER_SEED, 4)
     assert outcome.acts["StaleJustifier"]
     assert "assert(is_justified)" in spin.replay(tmp_path, traces.promela(trace))
+
+
+@pytest.mark.extended
+def test_a_restart_that_counts_a_tip_which_the_validator_lacks_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr(VerifiedStatus, "counted_up_to", lambda status, height: status)
+    # Not every schedule wipes a validator's chain.
+    reports = (spin.replay(tmp_path, traces.promela(traces.record(seed, 4)[0])) for seed in range(1, 50))
+    assert "current_set" in next(filter(None, reports))

@@ -33,7 +33,7 @@ inline check_may_vote() {
 }
 
 active proctype Check() {
-  byte me, known_validators, approvers, witnesses, holders, answers, current_set, next_set;
+  byte me, known_validators, approvers, witnesses, holders, reached, answers, current_set, next_set;
   bool is_suspended, is_reported_lossy, has_lost_log, is_covered;
   mtype sent_kind;
   int index, vote_view, vote_block, claim_view, chosen_floor, log_height, top, reported;
@@ -62,9 +62,9 @@ active proctype Check() {
       copy_votes(durable[me], observed);
       floor[me] = NEVER
     }
-  :: steps ? Verdict, me, chosen_floor, log_height, is_covered, top, reported, holders, answers, current_set, next_set, _ ->
-    d_step {
-      answers = (IS_NEW_NETWORK(log_height, top, reported) -> answers : holders); /* Holders have a vote log. */
+  :: steps ? Verdict, me, chosen_floor, log_height, is_covered, top, reported, holders, answers, current_set, next_set,
+    reached -> d_step {
+      answers = COUNTED(log_height, is_covered, top, reported, answers, holders, reached);
       assert(IS_QUORUM(answers, current_set) && IS_QUORUM(answers, next_set));
       floor[me] = FLOOR(log_height, log_height, is_covered, top, reported);
       assert(floor[me] == chosen_floor)

@@ -91,6 +91,7 @@ class Traced:
         """Record the floor, the log's height (0 if there is none), and what the answers said and who gave them."""
         _, vote_log, statuses, validator_sets = self.trace.judged[id(self.restart.verdict)]
         votes, mask = [vote for status in statuses.values() for vote in status.votes], self.trace.mask
+        own_tip = statuses[self.key.public].tip
         self.record(
             "Verdict",
             floor,
@@ -102,6 +103,7 @@ class Traced:
             mask(statuses),
             mask(validator_sets[0].keys),
             mask(validator_sets[1].keys),
+            mask(key for key, status in statuses.items() if status.tip <= own_tip),
         )
 
     def record_effect(self, effect, context):

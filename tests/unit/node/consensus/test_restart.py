@@ -18,10 +18,21 @@ from consilium.consensus.messages import (
     verify_message,
 )
 from consilium.consensus.promise import Promise, no_promise, promise_commit, promise_prepare
-from consilium.consensus.restart import Said, Status, StatusRequest, Verdict, VoteLogState, compact_vote
+from consilium.consensus.restart import (
+    SEARCHED_HEIGHTS,
+    Said,
+    Status,
+    StatusRequest,
+    Verdict,
+    VoteLogState,
+    compact_vote,
+)
 from consilium.contracts.network import ballot
+from consilium.contracts.network.replacement import ReplaceKey, replacement_digest
+from consilium.contracts.registry import operation
 from consilium.ledger import codec
-from consilium.ledger.block import Seal
+from consilium.ledger.block import CommitCertificate, Seal, sign_seal
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import ValidatorSet
@@ -210,6 +221,117 @@ async def test_after_a_loss_a_validator_needs_the_reported_blocks_that_could_cha
         assert not network.restarts[0].remembers
         network.grow(3, 0)
         await until(lambda: network.released[0] == 8)
+
+
+class KeyChangeNetwork(Network):
+    """Four validators and node 4. Block 1 replaces the key of validator 3 with that of node 4, from height 3."""
+
+    def __init__(self) -> None:
+        super().__init__(height=0)
+        harness, old_key, new_key = self.harness, self.nodes[3].key, SigningKey(bytes([7]) * 32)
+        harness.keys.append(new_key)
+        self.nodes.append(HostedNode(harness, 4))
+        self.released.append(None)
+        for node in self.nodes:
+            node.outlet.peers = frozenset(key.public for key in harness.keys) - {node.key.public}
+        institution = harness.validators.validators[3].institution
+        wallet = next(wallet for wallet in harness.wallets if wallet.identity == institution)
+        digest = replacement_digest(
+            chain_id=harness.chain_id, institution=institution, old=old_key.public, new=new_key.public
+        )
+        body = ReplaceKey(old_key.public, new_key.public, old_key.sign(digest), new_key.sign(digest))
+        self.batch = harness.batch([harness.transaction(wallet, operation("governance.replace_key", body))])
+
+    def extend(self, index: int, height: int) -> None:
+        """Commit blocks at one node up to this height. Nodes 0 and 1 sign each, with node 2 and later node 4."""
+        executor, chain_id = self.nodes[index].executor, self.harness.chain_id
+        while (context := executor.context).height <= height:
+            batches = [self.batch] if context.height == 1 else []
+            block = self.harness.decide(context, batches).block
+            signers = [self.nodes[signer].key for signer in (0, 1, 2 if context.height < 3 else 4)]
+            seals = [
+                Seal(
+                    context.validators.index(key.public),
+                    sign_seal(key, chain_id, block.height, 0, block.hash),
+                )
+                for key in sorted(signers, key=lambda key: key.public)
+            ]
+            executor.commit(block, CommitCertificate(block.height, 0, block.hash, seals), batches)
+
+
+@pytest.mark.usefixtures("impatient")
+async def test_lagging_former_validators_cannot_make_a_wiped_validator_vote_twice_at_a_height() -> None:
+    """Node 0 may have voted at height 4. If it and then node 1 resumed there, node 2 could complete a rival quorum."""
+    network = KeyChangeNetwork()
+    for index, height in {1: 3, 2: 1, 3: 1, 4: 3}.items():
+        network.extend(index, height)
+    network.promises = [None, no_promise(4), no_promise(2), no_promise(2), no_promise(4)]
+    network.dead = {1, 4}
+    async with asking(network, 0):
+        await asyncio.sleep(60)
+        assert network.released[0] is None
+        network.extend(0, 1)
+        await asyncio.sleep(60)
+        assert network.released[0] is None
+        network.dead = {1}
+        network.extend(0, 3)
+        await until(lambda: network.released[0] is not None)
+    assert network.released[0] == 6
+
+
+async def test_a_stale_vote_log_stays_stale_when_catching_up_hides_the_vote_that_proved_it() -> None:
+    """Only node 3's own chain shows its forgotten vote, and only while block 1 is among the searched certificates."""
+    network = Network(height=0)
+    harness, top = network.harness, SEARCHED_HEIGHTS + 2
+    for node in network.nodes:
+        block = harness.decide(node.executor.context).block
+        seals = [
+            Seal(index, sign_seal(harness.keys[index], harness.chain_id, 1, 0, block.hash))
+            for index in (0, 1, 3)
+        ]
+        node.executor.commit(block, CommitCertificate(1, 0, block.hash, seals), [])
+    network.grow(top - 1, 0, 1, 2)
+    network.promises = [*[no_promise(top + 1)] * 3, no_promise(1)]
+    async with asking(network, 3):
+        await until(lambda: "must catch up" in network.restarts[3].silent)
+        network.grow(top - 1, 3)
+        await until(lambda: network.released[3] is not None)
+    assert network.restarts[3].verdict == Verdict(VoteLogState.STALE, top + 3, top)
+    network.grow(2, 3)
+    assert network.restarts[3].remembers
+
+
+@pytest.mark.usefixtures("impatient")
+async def test_a_peer_that_is_always_one_block_ahead_cannot_keep_a_wiped_validator_waiting() -> None:
+    """Node 6 has no vote log, so node 0 keeps asking it. The others form a quorum with node 0."""
+    network = Network(7, height=2)
+    network.promises[0] = network.promises[6] = None
+    network.grow(1, 6)
+    async with asking(network, 0):
+        for _ in range(5):
+            await asyncio.sleep(1)
+            network.grow(1, 6)
+            await asyncio.sleep(1)
+            network.grow(1, *range(6))
+    assert network.released[0] == 6
+
+
+@pytest.mark.usefixtures("impatient")
+async def test_a_block_that_is_stored_but_whose_validators_are_not_loaded_yet_does_not_end_the_check() -> (
+    None
+):
+    """The thread that commits a block stores the tip before it updates the executor's validator sets."""
+    network = KeyChangeNetwork()
+    executor = network.nodes[0].executor
+    genesis_sets = executor._heights
+    for index in (0, 2, 3):
+        network.extend(index, 1)
+    executor._heights = genesis_sets
+    network.promises = [None, *[no_promise(2)] * 4]
+    network.dead = {1, 4}
+    async with asking(network, 0):
+        await asyncio.sleep(60)
+    assert network.released[0] is None
 
 
 @pytest.mark.usefixtures("impatient")
