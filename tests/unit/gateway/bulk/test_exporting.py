@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 from dataclasses import replace
+from email.utils import parsedate_to_datetime
 
 import pytest
 from aiohttp import ClientError
@@ -16,6 +17,7 @@ from consilium.gateway.bulk.export.jobs import Exports
 from consilium.gateway.bulk.export.schema import CHUNKS, SCHEMA
 from consilium.gateway.bulk.export.store import RETENTION_MS
 from consilium.gateway.bulk.export.tables import DELETE_BY
+from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.core import partial_results
 from tests.unit.gateway.bulk.exporting_fixtures import (
     ASYNC,
@@ -241,6 +243,14 @@ async def test_export_files_expire_after_an_hour(exports_of):
         assert answer.status == 404
     await made.exports.sweep()
     assert count(made.database, CHUNKS) == 0
+
+
+async def test_the_manifest_expires_when_its_external_records_are_deleted(exports_of):
+    until_ms = NOW_MS + 60_000
+    made = await exports_of(FakeCharts(OpenChart(ADA, list(a_chart(a_result(1), OTHERS)), until_ms)))
+    address, _ = await exported(made)
+    async with made.client.get(address) as response:
+        assert parsedate_to_datetime(response.headers["Expires"]).timestamp() == until_ms // 1_000
 
 
 async def test_external_records_are_removed_when_an_access_decision_may_have_ended(exports_of):

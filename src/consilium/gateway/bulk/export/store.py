@@ -100,6 +100,11 @@ class Export(msgspec.Struct):
         return self.others_until_ms is not None and not self.others_ended
 
     @property
+    def first_expiry_ms(self) -> int:
+        """The time at which the first file is deleted. Files with other institutions' records go before the rest."""
+        return min(self.ends_ms, self.others_until_ms or 0) if self.has_others else self.ends_ms
+
+    @property
     def is_abandoned(self) -> bool:
         """Whether the export is unfinished and its gateway has stopped working on it."""
         return self.done_ms is None and self.lease_until_ms <= wall_ms()

@@ -84,7 +84,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore, exports: Ex
         return web.Response(
             body=encode(_manifest(export, _status_url(request, export))),
             content_type="application/json",
-            headers={**PRIVATE, hdrs.EXPIRES: http_date(export.ends_ms)},
+            headers={**PRIVATE, hdrs.EXPIRES: http_date(export.first_expiry_ms)},
         )
 
     async def fetch(request: web.Request) -> web.StreamResponse:
