@@ -207,8 +207,6 @@ class LocalReadService:
     def _admit(self, request: LocalAccessRequest, state: StateReader) -> frozenset[bytes]:
         """Check the reader, and return the compartments that the patient has denied to them."""
         self._require_reader(request, state)
-        if request.reader == self.institution:  # Its gateway must still pass on its own critical results.
-            return frozenset()
         return denied_compartments(state, request.reader, request.patient, request.purpose, self._clock())
 
     def _log_read(self, request: LocalAccessRequest, state: StateReader) -> None:

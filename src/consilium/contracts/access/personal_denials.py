@@ -14,6 +14,7 @@ import msgspec
 from consilium.contracts.access import consent
 from consilium.contracts.access.decision import Question, decide, opinion_of
 from consilium.contracts.access.facts import gather
+from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger.state import StateReader
 
@@ -21,6 +22,16 @@ OVERRIDING_BASES: Final = ("break-glass", "legal-mandate")
 """The grounds for access that override a patient's denial, because the access decision checks them first."""
 NO_CHART: Final = bytes(16)
 """A placeholder for the compartments of a patient who has none. Only a denial of everything covers it."""
+
+
+def has_personal_denials(reader: bytes, state: StateReader) -> bool:
+    """Return whether a denial that names this reader also covers the records of the reader's own institution.
+
+    It does not if the reader is an institution. For example, a blocked hospital's gateway reads as the hospital, and
+    must still pass the hospital's own critical results to its staff.
+    """
+    reader_identity = identity.IDENTITIES.get(state, reader)
+    return reader_identity is None or reader_identity.kind != identity.INSTITUTION
 
 
 def denials_naming(state: StateReader, reader: bytes, patient: bytes) -> list[consent.Consent]:
@@ -44,7 +55,26 @@ def denied_compartments(
     *,
     even_without_chart: bool = False,
 ) -> frozenset[bytes]:
-    """Return the compartments that the patient has denied to this person by name.
+    """Return the compartments in which the reader may not even read their own institution's records.
+
+    These are a person's `blocked_compartments`. An institution has none.
+    """
+    blocked_ids = blocked_compartments(
+        state, reader, patient, purpose, time_ms, even_without_chart=even_without_chart
+    )
+    return blocked_ids if blocked_ids and has_personal_denials(reader, state) else frozenset()
+
+
+def blocked_compartments(
+    state: StateReader,
+    reader: bytes,
+    patient: bytes,
+    purpose: str,
+    time_ms: int,
+    *,
+    even_without_chart: bool = False,
+) -> frozenset[bytes]:
+    """Return the compartments that the patient has denied to this person or institution by name.
 
     The author may not have a denial's encrypted conditions, so a conditional denial covers its whole compartments.
     With `even_without_chart`, the result can be `NO_CHART`, because applications hold data about such patients too.

@@ -223,8 +223,9 @@ class Gate:
         return [other for other in accounts if other not in hidden_accounts]
 
     async def merged_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
-        """Return the requester's limit for an account if a block in a merged account contributes to it."""
-        if not await self.merged_accounts(requester, account):
+        """Return the requester's limit for an account if another account's block withholds some of its records."""
+        has_links = self._ledger is not None and self._ledger.has_links(account)
+        if not has_links and not await self.merged_accounts(requester, account):
             return None
         limit = (await self._limits(requester, [account], may_be_unknown=True)).get(account)
         return limit if limit is not None and (limit.merged_block or limit.institution_block) else None

@@ -23,7 +23,7 @@ from consilium.client.linking.document import VerifiedLink, is_active
 from consilium.client.linking.person import accounts_of
 from consilium.client.session import Session
 from consilium.contracts.access.consent import EVERYBODY, GRANTS
-from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
+from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments, has_personal_denials
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
 from consilium.database import Database, staff_merges
@@ -61,6 +61,7 @@ class Limit(NamedTuple):
         licence: The result of a lookup of the requester's licence.
         merged_block: What a merged account denies to the requester by name.
         institution_block: What a merged account denies to the institution. It covers only other authors' records.
+            If the institution itself is the requester, a linked account's block counts too.
     """
 
     code: str = ""
@@ -151,6 +152,10 @@ class LedgerLimits:
             for account in link.link.accounts:
                 self.close_of(account)
 
+    def has_links(self, account: bytes) -> bool:
+        """Return whether the gateway has seen a link of this account, which may have been withdrawn since."""
+        return bool(self._links.of(account))
+
     async def linked_accounts(self, account: bytes) -> set[bytes]:
         """Return the person's other accounts: those that staff have merged with this one, and those whose link to any
         of them the gateway has seen, unless it has been withdrawn since.
@@ -231,26 +236,37 @@ class LedgerLimits:
         for patient in patients:
             rule = partial(_patient_limit, requester, patient, time_ms)
             limit = await judge_in_rounds(self._rpc.states, rule, entries)
-            if not limit.hides_patient and (links := self._links.of(patient)):
-                is_blocked = partial(is_blocked_through, links, requester, patient, time_ms)
-                if await judge_in_rounds(self._rpc.states, is_blocked, entries):
-                    limit = Limit("gateway.denied")
-            if not limit.hides_patient and patient in merged_patients:
-                other_accounts = [
-                    account for account in merged_patients[patient].accounts if account != patient
-                ]
-                rules = [
-                    partial(blocked_extent, party, other_accounts, requester, patient, time_ms)
-                    for party in (reader, self._institution.identity)
-                ]
-                personal_block, institution_block = [
-                    await judge_in_rounds(self._rpc.states, block_rule, entries) for block_rule in rules
-                ]
-                limit = limit._replace(merged_block=personal_block, institution_block=institution_block)
-                if personal_block == Extent.ALL:
-                    limit = Limit("gateway.denied")
+            if not limit.hides_patient:
+                merged_accounts = merged_patients[patient].accounts if patient in merged_patients else ()
+                other_accounts = [account for account in merged_accounts if account != patient]
+                if other_accounts or self.has_links(patient):
+                    rule = partial(self._add_other_blocks, limit, other_accounts, requester, patient, time_ms)
+                    limit = await judge_in_rounds(self._rpc.states, rule, entries)
             limits.append(limit)
         return limits
+
+    def _add_other_blocks(
+        self,
+        limit: Limit,
+        merged_accounts: Collection[bytes],
+        requester: FhirRequester,
+        patient: bytes,
+        time_ms: int,
+        state: StateReader,
+    ) -> Limit:
+        """Add the blocks in the patient's linked and merged accounts to the limit that this account sets."""
+        reader = requester.session.identity
+        reader_block, institution_block = (
+            blocked_extent(party, merged_accounts, requester, patient, time_ms, state)
+            for party in (reader, self._institution.identity)
+        )
+        if is_blocked_through(self._links.of(patient), requester, patient, time_ms, state):
+            reader_block = Extent.ALL
+        if reader_block and not has_personal_denials(reader, state):
+            return limit._replace(institution_block=max(reader_block, institution_block))
+        if reader_block == Extent.ALL:
+            return Limit("gateway.denied")
+        return limit._replace(merged_block=reader_block, institution_block=institution_block)
 
     async def _shared_limit(
         self,

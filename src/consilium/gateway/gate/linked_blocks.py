@@ -1,4 +1,4 @@
-"""Apply a patient's block of a named person to the patient's linked accounts.
+"""Apply a patient's block of a named reader to the patient's linked accounts.
 
 The ledger knows no links, and only the wallet of the other account can copy a block to it. A gateway therefore
 remembers the links in the charts that it opens, and enforces such blocks itself.
@@ -16,8 +16,8 @@ from consilium.contracts.access.facts import gather
 from consilium.contracts.access.personal_denials import (
     NO_CHART,
     OVERRIDING_BASES,
+    blocked_compartments,
     denials_naming,
-    denied_compartments,
 )
 from consilium.contracts.records import records
 from consilium.gateway.core.requester import FhirRequester
@@ -72,6 +72,6 @@ def _blocks(state: StateReader, link: Link, account: bytes, requester: FhirReque
     )
     if not has_new_denial or not document.is_active(state, link):
         return False
-    denied_ids = denied_compartments(state, reader, account, requester.purpose, time_ms)
+    denied_ids = blocked_compartments(state, reader, account, requester.purpose, time_ms)
     compartments = [records.COMPARTMENTS.get(state, compartment_id) for compartment_id in denied_ids]
     return any(compartment is not None and compartment.general for compartment in compartments)

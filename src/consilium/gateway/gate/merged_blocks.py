@@ -11,7 +11,7 @@ from enum import IntEnum
 
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
-from consilium.contracts.access.personal_denials import NO_CHART, OVERRIDING_BASES, denied_compartments
+from consilium.contracts.access.personal_denials import NO_CHART, OVERRIDING_BASES, blocked_compartments
 from consilium.contracts.records import records
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.state import StateReader
@@ -44,7 +44,7 @@ def blocked_extent(
     denied_ids = {
         compartment_id
         for account in other_accounts
-        for compartment_id in denied_compartments(
+        for compartment_id in blocked_compartments(
             state, blocked_party, account, requester.purpose, time_ms, even_without_chart=True
         )
     }

@@ -63,7 +63,7 @@ def need_of(
     reader: bytes, scope: Scope, compartments: Collection[bytes], *, lacks_basis: bool = False
 ) -> list[Need]:
     """Return what a reader lacks of these compartments. A patient who has denied them by name is not asked again."""
-    missing = (set(compartments) - (set() if lacks_basis else scope.permitted)) - scope.denied
+    missing = (set(compartments) - (set() if lacks_basis else scope.permitted)) - scope.blocked
     return [Need(reader, tuple(sorted(missing)), not missing <= set(scope.general))] if missing else []
 
 

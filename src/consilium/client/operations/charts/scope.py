@@ -19,7 +19,7 @@ from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
-from consilium.contracts.access.personal_denials import denied_compartments
+from consilium.contracts.access.personal_denials import blocked_compartments, denied_compartments
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -35,6 +35,8 @@ class Scope:
     `conditional` lists the permitted compartments in which a consent's conditions may exclude single records.
     `denied` lists the compartments in which the reader may not even read their institution's own records.
     `has_general_consent` is like `has_all_general`, but ignores the single records that the patient has withheld.
+    `blocked` lists the compartments that the patient has denied to the reader by name. It equals `denied` unless the
+    reader is an institution, which can always read its own records.
     """
 
     general: tuple[bytes, ...] = ()
@@ -43,6 +45,7 @@ class Scope:
     conditional: frozenset[bytes] = frozenset()
     denied: frozenset[bytes] = frozenset()
     has_general_consent: bool = False
+    blocked: frozenset[bytes] = frozenset()
 
     @property
     def has_all_general(self) -> bool:
@@ -115,7 +118,7 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
         for compartment in account.compartments
     }
     facts = gather(state, reader, patient, time_ms)
-    denied_ids = denied_compartments(state, reader, patient, purpose, time_ms)
+    blocked_ids = blocked_compartments(state, reader, patient, purpose, time_ms)
     rulings = {
         compartment: decide(Question(facts, compartment, is_general, purpose, time_ms))
         for compartment, is_general in is_general_by_compartment.items()
@@ -126,7 +129,7 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
     withholding_digests = {consent.obligations for _, consent in facts.consents if is_withholding(consent)}
     has_general_consent = bool(general_ids) and all(
         rulings[compartment].allow
-        and compartment not in denied_ids
+        and compartment not in blocked_ids
         and withholding_digests.issuperset(rulings[compartment].obligations)
         for compartment in general_ids
     )
@@ -139,6 +142,7 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
         conditional=frozenset(
             compartment for compartment, ruling in rulings.items() if ruling.allow and ruling.obligations
         ),
-        denied=denied_ids,
+        denied=denied_compartments(state, reader, patient, purpose, time_ms) if blocked_ids else frozenset(),
         has_general_consent=has_general_consent,
+        blocked=blocked_ids,
     )

@@ -242,6 +242,16 @@ async def test_a_patients_denial_of_the_reader_is_enforced_at_the_authors_node(c
     assert clinic.desk.open(clinic.asked(colleague))
 
 
+async def test_a_blocked_institution_and_its_staff_still_read_its_own_records(clinic: Clinic) -> None:
+    care = clinic.care
+    until_ms = care.node.clock.now_ms() + 3_600_000
+    denial = Provision(0, "deny", [care.north.identity], None, None, 0, until_ms, False)
+    await consent.grant_provisions(care.patient, [denial])
+    await care.tick()
+    assert clinic.desk.open(clinic.asked(clinic.desk.wallet))
+    assert clinic.desk.open(clinic.asked())
+
+
 async def test_a_page_needs_one_request_and_equals_the_result_of_an_earlier_node(
     clinic: Clinic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
