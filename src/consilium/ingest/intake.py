@@ -570,7 +570,7 @@ class Intake:
         )
 
     def _match(self, file: ValidatedFile) -> tuple[MatchedPatient, Wallet | ExternalAccount]:
-        owner = self._matcher.owner(file)
+        owner = self._matcher.recheck(file)
         return owner, self._wallet(owner)
 
     def _wallet(self, owner: MatchedPatient) -> Wallet | ExternalAccount:

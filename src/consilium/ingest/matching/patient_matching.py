@@ -91,18 +91,19 @@ class MatchedPatient:
     patient: KnownPerson
     notes: tuple[str, ...] = ()
     confirmation: Confirmation | None = None
-    is_unregistered: bool = False
-    """Whether the account was specified, and the journal did not know it yet."""
+    pending_choice: OperatorChoice | None = None
+    """The operator's choice, if it specifies an account that the journal did not know yet. `recheck` may need it."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Candidate:
-    """A file with its Patient resource and identifiers."""
+    """A file with its Patient resource, its identifiers, and the operator's choice for it."""
 
     file: Document
     identifiers: PatientIdentifiers
     patient: Mapping[str, Any]
     source: Source
+    choice: OperatorChoice
 
     def hash_traits(self) -> Traits:
         """Hash the file's demographics with a new salt."""
@@ -144,23 +145,34 @@ class PatientMatcher:
         return self._choice.patient is not None
 
     def owner(self, file: Document) -> MatchedPatient:
-        """Return the file's patient.
+        """Return the file's patient. Only the first call for a file reads the journal.
 
         Raises:
             Refused: `bundle.another_patient`, `bundle.person_differs`, `bundle.person_unclear`,
                 `database.*` or `wallet.*`.
         """
         match = self._matches_by_file.get(file.sha256)
-        if match is None or self._is_overtaken(match):
-            account = match.patient.identity if match else self._choice.patient
-            match = self._matches_by_file[file.sha256] = self._match(file, account)
+        if match is None:
+            match = self._match(file)
             self.adopt(file, match)
         return match
 
-    def _is_overtaken(self, match: MatchedPatient) -> bool:
-        """Return whether another process has registered the account since, so that the file needs a new check."""
-        patient = match.patient
-        return match.is_unregistered and self._journal.person(patient.identity) not in (None, patient.person)
+    def recheck(self, file: Document) -> MatchedPatient:
+        """Return the file's patient like `owner`, but match it again if another process has registered its account.
+
+        The new match uses the operator's choice of the first, which may have come from another matcher.
+        """
+        match = self._matches_by_file.get(file.sha256)
+        if match is None or match.pending_choice is None:
+            return self.owner(file)
+        account = match.patient.identity
+        stored_patient = self._journal.find_person(account)
+        if stored_patient is not None and stored_patient.person != match.patient.person:
+            incoming = self._candidate(file, match.pending_choice)
+            match = self._match_specified(incoming, account, stored_patient)
+            self._matches_by_file[file.sha256] = match
+            self.adopt(file, match)
+        return match
 
     def adopt(self, file: Document, owner: MatchedPatient) -> None:
         """Remember which patient a file belongs to, unless the file is already matched.
@@ -182,7 +194,7 @@ class PatientMatcher:
         self._remember(file, owner, identity)
 
     def _store(self, file: Document, identity: bytes) -> MatchedPatient:
-        owner = self.owner(file)
+        owner = self.recheck(file)
         # Details from later files of the run are stored when those files are imported.
         patient = owner.patient._replace(identity=identity)
         self._journal.note_known(patient, owner.confirmation, file.bundle.patient.raw)
@@ -190,7 +202,9 @@ class PatientMatcher:
 
     def _remember(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
         patient = owner.patient._replace(identity=identity)
-        self._matches_by_file[file.sha256] = replace(owner, patient=patient, confirmation=None)
+        self._matches_by_file[file.sha256] = replace(
+            owner, patient=patient, confirmation=None, pending_choice=None
+        )
         self._accounts_by_key[patient.person] = identity
         self._patients_by_key[patient.person] = self._patients_by_key[patient.person]._replace(
             identity=identity
@@ -198,17 +212,20 @@ class PatientMatcher:
 
     # --- matching -----------------------------------------------------------------------------------------------------
 
-    def _match(self, file: Document, specified_account: bytes | None) -> MatchedPatient:
+    def _candidate(self, file: Document, choice: OperatorChoice) -> _Candidate:
         entry = file.bundle.patient
         patient = json.loads(entry.raw)
         identifiers = says_who(patient, entry.full_url, self._systems)
-        source = source_of(file.bundle, is_own_patient=self._choice.basis == "reference")
-        incoming = _Candidate(file, identifiers, patient, source)
-        if specified_account is not None:
+        source = source_of(file.bundle, is_own_patient=choice.basis == "reference")
+        return _Candidate(file, identifiers, patient, source, choice)
+
+    def _match(self, file: Document) -> MatchedPatient:
+        incoming = self._candidate(file, self._choice)
+        if (specified_account := self._choice.patient) is not None:
             stored_patient = self._journal.find_person(specified_account)
             match = self._match_specified(incoming, specified_account, stored_patient)
-            return replace(match, is_unregistered=stored_patient is None)
-        number_matches = self._find_by_number(identifiers)
+            return replace(match, pending_choice=self._choice) if stored_patient is None else match
+        number_matches = self._find_by_number(incoming.identifiers)
         if self._choice.new:
             return self._new_patient(incoming, is_number_taken=bool(number_matches))
         return (
@@ -221,13 +238,13 @@ class PatientMatcher:
         self, incoming: _Candidate, identity: bytes, stored_patient: KnownPerson | None
     ) -> MatchedPatient:
         """Check the file against the account that the operator specified."""
-        patient = self._latest_details(stored_patient) if stored_patient else self._find_by_account(identity)
+        patient = self._latest_details(stored_patient) if stored_patient else self._find_in_run(identity)
         other_accounts = {
             stored_patient.identity
             for key in incoming.identifiers.keys
             for stored_patient in self._journal.known_by(key)
         } - {identity}
-        if patient is not None and self._choice.basis == "verified":
+        if patient is not None and incoming.choice.basis == "verified":
             # The queue may accept a registration during this import, which must not write older demographics back.
             patient = patient._replace(traits=None)
         if patient is None:
@@ -239,7 +256,7 @@ class PatientMatcher:
                 f"no wallet was found for account {identity.hex()}: give --patient-wallet or the folder that "
                 "has it, or omit --patients to record without the wallet",
             )
-        if self._choice.basis == "verified":
+        if incoming.choice.basis == "verified":
             return MatchedPatient(patient)
         if patient.traits is None:
             # Release 499cb9f stored only the patient key.
@@ -263,7 +280,7 @@ class PatientMatcher:
         if _has_other_number(patient, incoming.identifiers):
             differing_fields, needs_confirmation = (NUMBER, *differing_fields), not check.is_certain
         # The reference of an HL7 v2 message is only its record number.
-        is_by_number = self._choice.basis == "reference" and incoming.source != "update"
+        is_by_number = incoming.choice.basis == "reference" and incoming.source != "update"
         owner = self._accept(
             incoming,
             patient,
@@ -352,7 +369,7 @@ class PatientMatcher:
                 return self._accept(incoming, patient, differing_fields, needs_confirmation=is_doubtful)
             if len(differing_fields) > DIFFERENCES_MAX:
                 continue
-            if self._choice.reason:
+            if incoming.choice.reason:
                 return self._accept(incoming, patient, differing_fields or (NUMBER,), needs_confirmation=True)
             if not legacy_key.is_placeholder:
                 raise Refused(
@@ -398,7 +415,7 @@ class PatientMatcher:
 
         If `needs_confirmation` is set, raise an error unless the operator confirmed it.
         """
-        reason = self._choice.reason
+        reason = incoming.choice.reason
         if needs_confirmation and not reason:
             raise _mismatch_error(patient, differing_fields, is_specified=is_specified)
         traits = (
@@ -470,8 +487,9 @@ class PatientMatcher:
 
     def _find_by_account(self, identity: bytes) -> KnownPerson | None:
         stored_patient = self._journal.find_person(identity)
-        if stored_patient is not None:
-            return self._latest_details(stored_patient)
+        return self._find_in_run(identity) if stored_patient is None else self._latest_details(stored_patient)
+
+    def _find_in_run(self, identity: bytes) -> KnownPerson | None:
         return next(
             (patient for patient in self._patients_by_key.values() if patient.identity == identity), None
         )

@@ -10,6 +10,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -440,3 +441,30 @@ def test_a_file_is_checked_again_if_another_process_registers_its_account_first(
     with nullcontext() if first_person is ADA else pytest.raises(Refused, match=r"bundle\.another_patient"):
         slow.record_account(file, account)
     assert bool(journal.find_person(account).numbers) == (first_person is ADA)
+
+
+def test_an_adopted_file_keeps_the_operators_confirmation_when_it_is_checked_again(tmp_path):
+    account, journal = b"a" * 16, journal_at(tmp_path / "intake.sqlite")
+    wallets, file = SimpleNamespace(find_account=lambda key: account), chart(ADA, number("A-1"))
+    planner = PatientMatcher(wallets, journal, (), OperatorChoice(account, reason="She showed her passport."))
+    recorder = PatientMatcher(wallets, journal)
+    recorder.adopt(file, planner.owner(file))
+    PatientMatcher(wallets, journal, (), OperatorChoice(account)).record_account(chart(BOB), account)
+    assert recorder.recheck(file).confirmation.reason == "She showed her passport."
+    recorder.record_account(file, account)
+    assert journal.find_person(account).numbers
+
+
+def test_only_a_recheck_looks_up_an_unregistered_account_again(tmp_path):
+    account, journal = b"a" * 16, journal_at(tmp_path / "intake.sqlite")
+    wallets, file = SimpleNamespace(find_account=lambda key: account), chart(ADA, number("A-1"))
+    matcher = PatientMatcher(wallets, journal, (), OperatorChoice(account))
+    with mock.patch.object(journal, "find_person", wraps=journal.find_person) as find_person:
+        assert matcher.owner(file) is matcher.owner(file)
+        assert find_person.call_count == 1
+        matcher.recheck(file)
+        assert find_person.call_count == 2
+        matcher.record_account(file, account)
+        find_person.reset_mock()
+        matcher.recheck(file)
+        find_person.assert_not_called()
