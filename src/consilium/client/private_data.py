@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Coroutine, Sequence
+from functools import partial
 from typing import Any, Final
 
 from consilium.client.certified_state import CertifiedState
@@ -42,6 +43,10 @@ HEAD_START_S: Final = 0.5
 """How long to wait for a node before also asking the next one."""
 BEHIND_RETRY: Final = Retry(attempts=5, first_s=0.5)
 """Retries for a node that has not yet caught up with the block that created the state object."""
+CLOCK_ERROR_MS_MAX: Final = 60_000
+"""If a fetch fails and the clock differs from the node's time by more than this, the clock may be the cause."""
+_CLOCK_SYMPTOMS: Final = frozenset({"letters.stale_request", "letters.not_here"})
+"""The errors that a wrong clock causes. A node reports the second if its peers have refused the request's time."""
 _UNAVAILABLE: Final = frozenset({*SILENT, "rpc.unknown_method", "letters.not_named"})
 """The errors of a recipient's node that is down, too old or behind."""
 
@@ -116,6 +121,7 @@ async def fetch(
 
     The object must name the session's identity, or the public half of `key`, as a reader. `digest` is read from
     state if omitted. Passcode-protected data needs its `answer`; after one node rejects that, no other is tried.
+    If this machine's clock is wrong, a second attempt uses the time of the session's node.
 
     Raises:
         Refused: `letters.*`, `identity.*`, `vault.*`, `custodian.stale`, `rpc.*`.
@@ -125,15 +131,38 @@ async def fetch(
     )
     expected_digest = digest or await _read_digest(session, kind, place)
 
-    async def fetch_from(node: RpcClient) -> bytes:
-        ciphertext = await rpc.fetch(node, signer, kind.key(place), expected_digest, session.clock_ms, answer)
+    async def fetch_from(clock_error_ms: int, node: RpcClient) -> bytes:
+        time_ms = session.clock_ms - clock_error_ms
+        ciphertext = await rpc.fetch(node, signer, kind.key(place), expected_digest, time_ms, answer)
         if letter_digest(ciphertext) != expected_digest:
             raise Refused("letters.damaged", expected_digest.hex())
         return ciphertext
 
-    return await BEHIND_RETRY.call(
-        lambda: _first_success(_nodes(session, clients), fetch_from), "custodian.stale"
-    )
+    async def fetch_from_any(clock_error_ms: int) -> bytes:
+        return await BEHIND_RETRY.call(
+            lambda: _first_success(_nodes(session, clients), partial(fetch_from, clock_error_ms)),
+            "custodian.stale",
+        )
+
+    try:
+        return await fetch_from_any(0)
+    except Refused as refusal:
+        error_ms = await _clock_error_ms(session) if refusal.code in _CLOCK_SYMPTOMS else 0
+        if abs(error_ms) <= CLOCK_ERROR_MS_MAX:
+            raise
+    return await fetch_from_any(error_ms)
+
+
+async def _clock_error_ms(session: Session) -> int:
+    """Return how far the session's clock is ahead of its node's time, which the validators' clocks correct.
+
+    The result is 0 if the node does not report its time.
+    """
+    try:
+        node_ms = ((await session.rpc.status()).get("clock") or {}).get("time_ms")
+    except Refused:
+        return 0
+    return session.clock_ms - node_ms if isinstance(node_ms, int) else 0
 
 
 async def _first_success(

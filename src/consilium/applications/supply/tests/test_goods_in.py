@@ -271,3 +271,10 @@ async def test_goods_whose_label_has_expired_go_into_quarantine_although_their_l
     assert await scan(linden, f"{pack}(17)200131", accept=True) == ("expired", True)
     lots = await shelf(linden)
     assert (lots["Q1"][:2], lots["S1"][:2]) == (("0", "8"), ("0", "1"))
+
+
+@pytest.mark.parametrize("error_ms", [-600_000, 600_000])
+async def test_a_gateway_with_a_wrong_clock_receives_an_expected_pack(there, monkeypatch, error_ms):
+    await there.maker.send(there.linden, 1003)
+    monkeypatch.setattr(there.linden.session, "_clock_ms", lambda: there.care.node.clock.now_ms() + error_ms)
+    assert await scan(there.linden, code(1003)) == ("good", True)

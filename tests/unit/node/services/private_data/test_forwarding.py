@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -20,6 +21,7 @@ from consilium.node.services.private_data import forwarding
 from consilium.node.services.private_data.forwarding import CAPABILITY, PrivateDataForwarder
 from consilium.node.services.private_data.peer_messages import LIMITS, LetterAnswer, LetterAsk, LetterRequest
 from consilium.node.services.proxy.classical_calls import HYBRID, ClassicalCalls
+from consilium.runtime.clock import NodeClock
 from consilium.storage.schema import ENVELOPE
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness, actor
 from tests.support.quantum_traffic import watch_x25519_keys
@@ -195,3 +197,23 @@ async def test_a_node_that_requires_hybrid_calls_reports_missing_data_despite_an
     with pytest.raises(Refused, match=r"letters\.not_here.*were not asked"):
         await fetch(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP)
     assert "only X25519" not in caplog.text
+
+
+@pytest.mark.parametrize("error_ms", [-600_000, 600_000])
+async def test_a_machine_with_a_wrong_clock_fetches_what_only_its_peers_have(
+    nets: Any, monkeypatch: pytest.MonkeyPatch, error_ms: int
+) -> None:
+    net = nets(MESH, 4)
+    await leave(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP, TEXT)
+    node = net.nodes[min(MESH.keys() - net.having())]
+    session, true_ms = node.session(NORTH), node.world.time_ms
+    # The node accepts its own host's time and uses the corrected time, but its peers accept only the latter.
+    node_clock = NodeClock(lambda: true_ms + error_ms)
+    node_clock.follow(lambda: true_ms)
+    monkeypatch.setattr(node.desk._local_service, "_clock", node_clock)
+    monkeypatch.setattr(session, "_clock_ms", node_clock.host_ms)
+    with pytest.raises(Refused, match=r"letters\.not_here"):  # This node does not report its time yet.
+        await fetch(session, [], slips.LETTER, SLIP)
+    status = await node.status() | {"clock": {"time_ms": true_ms}}
+    monkeypatch.setattr(node, "status", AsyncMock(return_value=status))
+    assert await fetch(session, [], slips.LETTER, SLIP) == TEXT
