@@ -11,14 +11,13 @@ from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from consilium.database import filings, lost_operations
-    from consilium.database.connection import Database
+    from consilium.database.connection import Database, DatabaseTransaction
     from consilium.database.errors import TRANSIENT
     from consilium.database.keys import PatientRef
     from consilium.database.legacy import read_sqlite
     from consilium.database.lost_operations import CommittedOperation
     from consilium.database.opening import open_at, open_database
     from consilium.database.schema import StoreSchema, Unowned, patient_column
-    from consilium.database.transaction import DatabaseTransaction
 
 __all__: Final = [
     "TRANSIENT",

@@ -12,9 +12,8 @@ from typing import Any, Final
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 SCHEMA: Final = StoreSchema("care_plans")
 PATIENTS: Final = SCHEMA.table(

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from consilium.client.rpc.disclosure_log import CareKind
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 BEFORE_CARE_MS: Final = 3 * DAY_MS
 """Staff prepare Monday's visits on Friday."""

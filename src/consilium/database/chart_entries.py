@@ -14,9 +14,8 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database import patient_secrets
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 from consilium.runtime.clock import wall_ms
 
 TOPICS: Final = {

@@ -13,11 +13,10 @@ import sqlalchemy as sa
 from consilium.config.loader import Config
 from consilium.database import erased_patients, keys, versions
 from consilium.database.backends import Backend, SqliteBackend
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.layout import ID_FILE
 from consilium.database.opening import backends_of
 from consilium.database.schema import IDENTITY, IMPORTED_FILES, PATIENT, STORES, SUSPENSIONS, StoreSchema
-from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 
 PROBE_BYTES: Final = 64 * 1024

@@ -22,7 +22,7 @@ from consilium.database.erased_patients import ACCOUNT_BYTES
 from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.store_keys import store_of
-from consilium.database.transaction import DatabaseTransaction, insert_or_add
+from consilium.database.transaction import BaseTransaction, insert_or_add
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
 from consilium.runtime.batching import Batcher
@@ -54,6 +54,12 @@ class _SharedCall:
 
     def __call__(self) -> Any:
         return self.work(*self.args)
+
+
+class DatabaseTransaction(BaseTransaction):
+    """A transaction from `Database.read` or `Database.write`. Use it in one thread, and never await inside it."""
+
+    database: Database
 
 
 class Database:

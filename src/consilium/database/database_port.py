@@ -4,28 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from pathlib import Path
 from typing import ParamSpec, Protocol, TypeVar
 
-from consilium.config.loader import Config
-from consilium.database.backends import Backend
-from consilium.database.keys import KeyStore
 from consilium.database.schema import StoreSchema
-from consilium.database.transaction import DatabaseTransaction
+from consilium.database.transaction import BaseTransaction, DatabaseResources
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
-class DatabasePort(Protocol):
+class DatabasePort(DatabaseResources, Protocol):
     """An open database. `Database` documents the members."""
 
-    backend: Backend
-    keys: KeyStore
-    folder: Path
-    config: Config | None
-
     def prepare(self, schema: StoreSchema) -> None: ...
-    def read(self) -> AbstractContextManager[DatabaseTransaction]: ...
-    def write(self) -> AbstractContextManager[DatabaseTransaction]: ...
+    def read(self) -> AbstractContextManager[BaseTransaction]: ...
+    def write(self) -> AbstractContextManager[BaseTransaction]: ...
     async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T: ...

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 import sqlalchemy as sa
 
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 FOLLOWED_TYPES: Final = frozenset({"Immunization"})
 

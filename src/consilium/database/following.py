@@ -13,8 +13,8 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database import care_plans
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 Reason = Literal["care-plan", "family-doctor", "order", "referral", "received-order"]
 

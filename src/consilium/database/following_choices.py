@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 import sqlalchemy as sa
 
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 SCHEMA: Final = StoreSchema("following_choices")
 CHANGES: Final = SCHEMA.table(

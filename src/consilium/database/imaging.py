@@ -11,9 +11,8 @@ from typing import Final
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 PATIENTS_PER_STUDY_MAX: Final = 8
 DUE_AT_ONCE_MAX: Final = 64

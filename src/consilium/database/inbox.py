@@ -14,8 +14,8 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, Unowned, patient_column
-from consilium.database.transaction import DatabaseTransaction
 from consilium.runtime.clock import wall_ms
 
 Kind = Literal[

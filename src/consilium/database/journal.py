@@ -19,7 +19,7 @@ from consilium.runtime.retry import Retry
 
 if TYPE_CHECKING:
     from consilium.database.database_port import DatabasePort
-    from consilium.database.transaction import DatabaseTransaction
+    from consilium.database.transaction import BaseTransaction
 
 SCHEMA: Final = StoreSchema("journal")
 CHANGES: Final = SCHEMA.table(
@@ -90,12 +90,12 @@ def journaled_versions(schemas: Iterable[StoreSchema]) -> dict[str, int]:
     return {name: schema.version for schema in schemas for name in journaled_tables([schema])}
 
 
-def is_recording(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> bool:
+def is_recording(transaction: BaseTransaction, tables: Iterable[sa.Table]) -> bool:
     """Return whether all these tables have their triggers. A copy, a restore or a migration leaves the triggers out."""
     return {name for table in tables for name in _trigger_names(table.name)} <= _triggers(transaction)
 
 
-def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
+def create_triggers(transaction: BaseTransaction, tables: Iterable[sa.Table]) -> None:
     """Start recording the changes to those of these tables that lack a trigger.
 
     An update that changes no value is not recorded, so a task that stores the same state again causes no upload.
@@ -129,7 +129,7 @@ def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]
                 )
 
 
-def drop_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
+def drop_triggers(transaction: BaseTransaction, tables: Iterable[sa.Table]) -> None:
     """Stop recording the changes to these tables."""
     connection = transaction.connection
     statement = (
@@ -178,7 +178,7 @@ def _trigger_names(table_name: str) -> tuple[str, ...]:
     )
 
 
-def _triggers(transaction: DatabaseTransaction) -> set[str]:
+def _triggers(transaction: BaseTransaction) -> set[str]:
     connection = transaction.connection
     query = (
         "SELECT name FROM sqlite_master WHERE type = 'trigger'"

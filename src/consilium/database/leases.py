@@ -19,8 +19,7 @@ from typing import Final, TypeAlias
 
 import sqlalchemy as sa
 
-from consilium.database.connection import Database
-from consilium.database.transaction import DatabaseTransaction
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.periodic import Pause, Tolerance, periodically

@@ -29,7 +29,7 @@ from consilium.runtime.files import exclusive_folder_lock, sync_folder, write_at
 if TYPE_CHECKING:
     from consilium.config.loader import Config
     from consilium.database.database_port import DatabasePort
-    from consilium.database.transaction import DatabaseTransaction
+    from consilium.database.transaction import BaseTransaction
 
 PATHS_PER_TRANSACTION: Final = 256
 OVERWRITE_CHUNK_BYTES: Final = 1024 * 1024
@@ -137,7 +137,7 @@ def _overwrite(file: Path) -> None:
         os.fsync(stream.fileno())
 
 
-def _mark_imported(transaction: DatabaseTransaction, path: Path) -> bool:
+def _mark_imported(transaction: BaseTransaction, path: Path) -> bool:
     """Mark a path as imported. Return False if it was marked before."""
     encoded_path = os.fsencode(os.path.relpath(path, transaction.database.folder))
     row = {

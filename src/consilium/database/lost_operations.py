@@ -14,9 +14,8 @@ from typing import Any, Final, NamedTuple
 import sqlalchemy as sa
 
 from consilium.config import unconfirmed_periods
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, Unowned
-from consilium.database.transaction import DatabaseTransaction
 from consilium.runtime.retry import Retry
 
 COMPARISON_TIMEOUT_S: Final = 15.0

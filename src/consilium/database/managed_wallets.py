@@ -15,10 +15,10 @@ import sqlalchemy as sa
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import KeptBlinding
 from consilium.client.wallet.managed import ManagedWallet
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.keys import PatientRef
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import STREAM_PAGE_ROWS, DatabaseTransaction
+from consilium.database.transaction import STREAM_PAGE_ROWS
 from consilium.database.wallet_folder import KEY_DIGITS, wallet_name
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms

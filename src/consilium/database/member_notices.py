@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from consilium.client.rpc.patient_requests import NOTICE_RECORDS_MAX
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 
 WAITING_PER_MEMBER_MAX: Final = 10_000

@@ -16,9 +16,8 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.client.wallet.generations import derive_secret
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 PATIENTS_PER_LABEL_MAX: Final = 32
 RECORD_IDS: Final = "record id"

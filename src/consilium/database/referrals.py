@@ -14,9 +14,9 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.client.rpc.patient_requests import NOTICE_RECORDS_MAX
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.member_notices import Notice
 from consilium.database.schema import StoreSchema, Unowned, patient_column
-from consilium.database.transaction import DatabaseTransaction
 from consilium.formats.fhir.referrals import OPEN_STATES, Progress, Version, progress_of
 
 Role = Literal["sender", "recipient"]

@@ -16,7 +16,7 @@ from consilium.config.backup_status import read_status
 from consilium.database.keys import KEY_ID_BYTES, Key, PatientRef
 from consilium.database.schema import PATIENT, StoreSchema
 from consilium.database.store_keys import reencrypt, store_of
-from consilium.database.transaction import STREAM_PAGE_ROWS, DatabaseTransaction
+from consilium.database.transaction import STREAM_PAGE_ROWS, BaseTransaction, DatabaseResources
 
 if TYPE_CHECKING:
     from consilium.database.database_port import DatabasePort
@@ -48,7 +48,7 @@ def move_all(database: DatabasePort, schemas: Sequence[StoreSchema], progress: C
 
 
 def keys_to_keep(
-    transaction: DatabaseTransaction, patient: PatientRef, retained: Iterable[StoreSchema]
+    transaction: BaseTransaction, patient: PatientRef, retained: Iterable[StoreSchema]
 ) -> list[PatientRef]:
     """Move an erased patient's retained rows to their store keys, and return the owners of the keys that must remain.
 
@@ -90,7 +90,7 @@ def destroy_postponed(
                     database.keys.destroy(patient, store_keys)
 
 
-def has_rows(transaction: DatabaseTransaction, patient: PatientRef, schemas: Iterable[StoreSchema]) -> bool:
+def has_rows(transaction: BaseTransaction, patient: PatientRef, schemas: Iterable[StoreSchema]) -> bool:
     """Return whether the stores have a retainable row of the patient."""
     return any(
         transaction.execute(sa.select(table.c[PATIENT]).where(table.c[PATIENT] == patient).limit(1)).first()
@@ -99,7 +99,7 @@ def has_rows(transaction: DatabaseTransaction, patient: PatientRef, schemas: Ite
     )
 
 
-def _has_backups(database: DatabasePort) -> bool:
+def _has_backups(database: DatabaseResources) -> bool:
     """Return whether backups are set up. The operator may have done that after this process read its configuration."""
     config = database.config
     return config is not None and bool(config.backup.target or read_status(config.data_dir).newest)
@@ -122,7 +122,7 @@ def _belongs_to(table: sa.Table, patient: PatientRef, own_key: Key | None) -> sa
 
 
 def _move_rows(
-    transaction: DatabaseTransaction, table: sa.Table, store: str, rows: Sequence[sa.Row[Any]]
+    transaction: BaseTransaction, table: sa.Table, store: str, rows: Sequence[sa.Row[Any]]
 ) -> bool:
     """Re-encrypt the rows' values under their store keys, and return whether any value has changed."""
     if PATIENT in table.c:

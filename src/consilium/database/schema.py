@@ -5,18 +5,20 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 import sqlalchemy as sa
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
 
-    from consilium.database.transaction import DatabaseTransaction
+    from consilium.database.transaction_port import TransactionPort
 
-    Migration: TypeAlias = Callable[[Operations, DatabaseTransaction], None]
-    ErasureHook: TypeAlias = Callable[[DatabaseTransaction, bytes], None]
-    RestoreHook: TypeAlias = Callable[[DatabaseTransaction, bool], list[str]]
+    # Every hook receives a `DatabaseTransaction`. This module cannot name that type, whose database prepares schemas.
+    _Transaction = TypeVar("_Transaction", bound=TransactionPort)
+    Migration: TypeAlias = Callable[[Operations, _Transaction], None]
+    ErasureHook: TypeAlias = Callable[[_Transaction, bytes], None]
+    RestoreHook: TypeAlias = Callable[[_Transaction, bool], list[str]]
 
 PATIENT: Final = "patient"
 """The name of the column that assigns a row to a patient."""
@@ -76,10 +78,10 @@ class StoreSchema:
         self.is_built_in = _is_declared_by_core()
         """Whether the store belongs to no application, so that no retention rule can keep it."""
         self.metadata = sa.MetaData()
-        self.migrations: list[Migration] = []
-        self.erasure_hooks: list[ErasureHook] = []
-        self.unconditional_erasure_hooks: list[ErasureHook] = []
-        self.restore_hooks: list[RestoreHook] = []
+        self.migrations: list[Migration[Any]] = []
+        self.erasure_hooks: list[ErasureHook[Any]] = []
+        self.unconditional_erasure_hooks: list[ErasureHook[Any]] = []
+        self.restore_hooks: list[RestoreHook[Any]] = []
 
     @property
     def version(self) -> int:
@@ -149,12 +151,12 @@ class StoreSchema:
             sa.Index(f"ix_{table.name}_{PATIENT}", table.c[PATIENT])
         return table
 
-    def migration(self, step: Migration) -> Migration:
+    def migration(self, step: Migration[_Transaction]) -> Migration[_Transaction]:
         """Register the next migration, which receives Alembic's operations. Never change or remove a released one."""
         self.migrations.append(step)
         return step
 
-    def before_erasure(self, hook: ErasureHook) -> ErasureHook:
+    def before_erasure(self, hook: ErasureHook[_Transaction]) -> ErasureHook[_Transaction]:
         """Register a function that receives the id of a patient whose rows are about to be deleted.
 
         It must be idempotent. Use it to correct totals, and to delete rows that have no patient column.
@@ -162,7 +164,7 @@ class StoreSchema:
         self.erasure_hooks.append(hook)
         return hook
 
-    def before_any_erasure(self, hook: ErasureHook) -> ErasureHook:
+    def before_any_erasure(self, hook: ErasureHook[_Transaction]) -> ErasureHook[_Transaction]:
         """Register a function like `before_erasure` does, but run it even if a retention rule keeps the store.
 
         Use it to correct the totals of a table that is not `retainable`.
@@ -170,7 +172,7 @@ class StoreSchema:
         self.unconditional_erasure_hooks.append(hook)
         return hook
 
-    def after_restore(self, hook: RestoreHook) -> RestoreHook:
+    def after_restore(self, hook: RestoreHook[_Transaction]) -> RestoreHook[_Transaction]:
         """Register a function that runs after a restore, and returns sentences for the operator.
 
         Its second argument says whether the journal was replayed. If not, changes since the backup are unknown.
@@ -268,5 +270,5 @@ IMPORTED_FILES: Final = CORE.table(
 
 
 @CORE.migration
-def _add_erasures(operations: Operations, transaction: DatabaseTransaction) -> None:
+def _add_erasures(operations: Operations, transaction: TransactionPort) -> None:
     ERASURES.create(transaction.connection)

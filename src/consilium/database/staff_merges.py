@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from consilium.client.linking.person import ACCOUNTS_MAX
 from consilium.client.rpc.disclosure_log import MergedAccount
+from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 
 PATIENTS_PER_QUERY: Final = 500

@@ -15,9 +15,8 @@ import sqlalchemy as sa
 from consilium.client.rpc.disclosure_log import NamedCare, StaffRead
 from consilium.contracts.kernel.purposes import covers
 from consilium.database.care_relationships import CareRelationship, nearest_covering
-from consilium.database.connection import Database
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
 
 PERIOD_MS: Final = 5 * 60_000
 """Half of the pause that ends an opening of the chart, so that continuous work appears as one opening."""

@@ -9,26 +9,26 @@ import sqlalchemy as sa
 from consilium.database.schema import SUSPENSIONS
 
 if TYPE_CHECKING:
-    from consilium.database.transaction import DatabaseTransaction
+    from consilium.database.transaction import BaseTransaction
 
 _SUSPENSION: Final = SUSPENSIONS.select().where(SUSPENSIONS.c.kind == sa.bindparam("of"))
 
 
-def suspend(transaction: DatabaseTransaction, activity: str) -> None:
+def suspend(transaction: BaseTransaction, activity: str) -> None:
     """Suspend an activity, such as `clients` or `enrolment`."""
     transaction.insert_new(SUSPENSIONS, {"kind": activity})
 
 
-def is_suspended(transaction: DatabaseTransaction, activity: str) -> bool:
+def is_suspended(transaction: BaseTransaction, activity: str) -> bool:
     """Return whether an activity is suspended."""
     return transaction.execute(_SUSPENSION, {"of": activity}).first() is not None
 
 
-def suspended(transaction: DatabaseTransaction) -> list[str]:
+def suspended(transaction: BaseTransaction) -> list[str]:
     """Return the suspended activities, sorted."""
     return sorted(transaction.execute(SUSPENSIONS.select()).scalars())
 
 
-def confirm(transaction: DatabaseTransaction, activity: str) -> bool:
+def confirm(transaction: BaseTransaction, activity: str) -> bool:
     """Resume an activity. Return False if it was not suspended."""
     return bool(transaction.execute(SUSPENSIONS.delete().where(SUSPENSIONS.c.kind == activity)).rowcount)

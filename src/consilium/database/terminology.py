@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import sqlalchemy as sa
 
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, Unowned
-from consilium.database.transaction import DatabaseTransaction
 from consilium.formats.terminology.tables import Table, Tables
-
-if TYPE_CHECKING:
-    from consilium.database import Database
 
 SCHEMA: Final = StoreSchema("terminology")
 TABLES: Final = SCHEMA.table(

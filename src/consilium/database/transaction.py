@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar
 
 import msgspec
 import sqlalchemy as sa
@@ -17,13 +17,15 @@ from consilium.database import direct, erased_patients
 from consilium.database.keys import HASH_BYTES, KEY_ID_BYTES, Key, PatientRef, key_id_of, patient_of
 from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
 from consilium.database.store_keys import store_of, with_store_keys
-from consilium.database.transaction_port import Values
+from consilium.database.transaction_port import DatabaseKeys, Values
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from consilium.config.loader import Config
     from consilium.database.backends import Backend
-    from consilium.database.connection import Database
 
 CACHED_KEYS_MAX: Final = 4_096
 CACHED_INSERTS_MAX: Final = 1_024
@@ -33,10 +35,19 @@ _T = TypeVar("_T")
 _COUNTER: Final = sa.select(COUNTERS.c.value).where(COUNTERS.c.name == sa.bindparam("name"))
 
 
-class DatabaseTransaction:
-    """A transaction from `Database.read` or `Database.write`. Use it in one thread, and never await inside it."""
+class DatabaseResources(DatabaseKeys, Protocol):
+    """The part of `Database` that a transaction uses."""
 
-    def __init__(self, database: Database, connection: sa.Connection, *, is_write: bool) -> None:
+    backend: Backend
+    folder: Path
+    config: Config | None
+    add_written_rows: sa.Executable
+
+
+class BaseTransaction:
+    """A `DatabaseTransaction` for the modules that `Database` itself imports. It knows only part of its database."""
+
+    def __init__(self, database: DatabaseResources, connection: sa.Connection, *, is_write: bool) -> None:
         self.database = database
         self.connection = connection
         self.is_write = is_write
@@ -255,7 +266,7 @@ class DatabaseTransaction:
             raise Refused("database.damaged", f"a stored value has the wrong type: {error}") from None
 
     @contextmanager
-    def savepoint(self) -> Iterator[DatabaseTransaction]:
+    def savepoint(self) -> Iterator[Self]:
         """Undo only the block's own changes if it raises an exception."""
         direct.control(self.connection, "SAVEPOINT nested")
         saved_counts = dict(self._written_rows)

@@ -1,4 +1,4 @@
-"""The part of `DatabaseTransaction` that its own checks use, so that they need not import it."""
+"""The part of a transaction that its own checks and the schemas use, so that they need not import it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ class DatabaseKeys(Protocol):
 
 
 class TransactionPort(Protocol):
-    """An open transaction. `DatabaseTransaction` documents the methods."""
+    """An open transaction. `BaseTransaction` documents the methods."""
+
+    connection: sa.Connection
 
     @property
     def database(self) -> DatabaseKeys: ...

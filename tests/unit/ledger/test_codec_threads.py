@@ -14,7 +14,7 @@ import sys
 import threading
 from types import SimpleNamespace
 import msgspec
-from consilium.database.transaction import DatabaseTransaction
+from consilium.database.connection import DatabaseTransaction
 from consilium.ledger import codec
 
 decode = {
