@@ -235,7 +235,8 @@ class Routes:
     Attributes:
         permissions: One sentence for each permission. A SMART client needs the scope `__<application>.<permission>`.
         settings: The type of the table `[<application>]` in the operator's `applications.toml`. Give every field a
-            default.
+            default. If fields name files, return their paths from a method `file_names`, so that
+            `consilium gateway init` copies them.
         statuses: The HTTP status of each error code whose status is not 400.
         tasks: The tasks that the gateway delivers to subscribers.
         smart_capabilities: What the application adds to `capabilities` in `.well-known/smart-configuration`.

@@ -139,7 +139,8 @@ def write_config(
     ]
     for section_name, section_type in SECTIONS.items():
         lines += ["", f"# {' '.join((section_type.__doc__ or '').split())}", f"[{section_name}]"]
-        lines += _section_lines(section_type, values_by_section.get(section_name, {}))
+        values = values_by_section.get(section_name, {})
+        lines += [*_section_lines(section_type, values), *_table_lines(section_name, values)]
     for peer in peers:
         lines += ["", "[[p2p.peers]]", *_peer_lines(peer)]
     write_atomically(path, ("\n".join(lines) + "\n").encode())
@@ -328,6 +329,16 @@ def _section_lines(section_type: type[Section], values: Mapping[str, Any]) -> li
             lines.append(f"{field.name} = {toml_of(values[field.name])}")
         else:
             lines.append(f"# {field.name} = {toml_of(default)}")
+    return lines
+
+
+def _table_lines(section_name: str, values: Mapping[str, Any]) -> list[str]:
+    """Format a section's lists of tables, such as `[[intake.hl7_senders]]`, which must follow its other keys."""
+    lines: list[str] = []
+    for list_name in sorted(TABLE_LISTS & values.keys()):
+        for table in values[list_name]:
+            lines += ["", f"[[{section_name}.{list_name}]]"]
+            lines += [f"{key} = {toml_of(value)}" for key, value in table.items()]
     return lines
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -19,10 +19,11 @@ from consilium.cli.gateway.database import database_of
 from consilium.config import portal_address
 from consilium.config.layout import CARD_FILE, CONFIG_FILE, WALLET_FILE, wallet_path
 from consilium.config.loader import Config, write_config
+from consilium.config.sections import TABLE_LISTS
 from consilium.config.sections.node import NodeSection, RpcSection
 from consilium.database import wallet_folder
 from consilium.database.layout import ID_FILE
-from consilium.gateway.applications.settings import SETTINGS_FILE
+from consilium.gateway.applications.settings import SETTINGS_FILE, ApplicationSettings
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors, files
 
@@ -45,6 +46,8 @@ FILE_KEYS: Final = {
     "log": (),
 }
 """The configuration sections that a gateway reads, each with its keys that name a file."""
+NODE_KEYS: Final = ("strict", "require_hybrid_calls", "require_hybrid_tls", "time_zone")
+"""The keys of `[node]` that apply to a gateway too, in addition to `name`."""
 
 
 @reported
@@ -91,8 +94,7 @@ def gateway_files(
         )
     settings = {name: _changed_keys(getattr(config, name)) for name in FILE_KEYS}
     settings["node"] = {"name": config.node.name}
-    if config.node.strict:
-        settings["node"]["strict"] = True
+    settings["node"] |= {key: value for key, value in _changed_keys(config.node).items() if key in NODE_KEYS}
     if config.outbound.proxy_user:  # The password's file is needed even if it has the default name.
         settings["outbound"]["proxy_password_file"] = config.outbound.proxy_password_file
     settings["custodian"]["wallet_file"] = WALLET_FILE
@@ -116,6 +118,7 @@ def write_folder(
         if config.intake.patients_folder:
             (folder / WALLETS_FOLDER).mkdir(mode=0o700, exist_ok=True)
         for name, content in contents_by_name.items():
+            (folder / name).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             files.write_atomically(folder / name, content, files.SECRET_MODE)
         new_config_path = folder / f".{CONFIG_FILE}.new"
         new_config_path.unlink(missing_ok=True)
@@ -143,9 +146,34 @@ def _require_shareable(config: Config) -> None:
 
 
 def _changed_keys(section: msgspec.Struct) -> dict[str, Any]:
-    """Return the keys of a section that differ from their defaults."""
+    """Return the keys of a section that differ from their defaults, with the values that a TOML file would have."""
     defaults = msgspec.structs.asdict(type(section)())
-    return {key: value for key, value in msgspec.structs.asdict(section).items() if value != defaults[key]}
+    changed_values = {
+        key: value for key, value in msgspec.structs.asdict(section).items() if value != defaults[key]
+    }
+    return changed_values | {
+        key: [_changed_keys(table) for table in changed_values[key]]
+        for key in TABLE_LISTS & changed_values.keys()
+    }
+
+
+def _optional_names(node_folder: Path) -> list[str]:
+    """Return the relative paths of the files that a gateway reads from its folder if they exist.
+
+    A file that the applications' settings name outside the folder must have the same path on the gateway's machine.
+    """
+    from consilium.appkit import plugins
+    from consilium.gateway.care_plans import library
+    from consilium.gateway.oversight.routes import with_built_in
+
+    paths = [Path(CARD_FILE), Path(SETTINGS_FILE)]
+    paths += [
+        Path(library.FOLDER, path.name) for path in sorted((node_folder / library.FOLDER).glob("*.json"))
+    ]
+    if (node_folder / SETTINGS_FILE).exists():
+        with suppress(Refused):  # The gateway reports invalid settings, and does not start with them.
+            paths += map(Path, ApplicationSettings(node_folder, with_built_in(plugins.routes())).file_names())
+    return [str(path) for path in paths if not path.is_absolute() and ".." not in path.parts]
 
 
 def _copied_files(config: Config, settings: dict[str, dict[str, Any]]) -> dict[str, Path]:
@@ -156,8 +184,8 @@ def _copied_files(config: Config, settings: dict[str, dict[str, Any]]) -> dict[s
         WALLET_FILE: wallet_path(config),
         ID_FILE: config.folder / ID_FILE,
     }
-    for name in (CARD_FILE, SETTINGS_FILE):
-        if (config.folder / name).exists():
+    for name in _optional_names(config.folder):
+        if (config.folder / name).is_file():
             sources_by_name[name] = config.folder / name
     for section, keys in FILE_KEYS.items():
         for key in keys:

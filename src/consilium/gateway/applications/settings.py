@@ -50,6 +50,11 @@ class ApplicationSettings:
             for message in getattr(settings, "doubtful_values", list)():
                 yield f"{SETTINGS_FILE}, [{name}]: {message}"
 
+    def file_names(self) -> Iterator[str]:
+        """Yield the paths of the files that the settings name, from each settings type with a method `file_names`."""
+        for settings in self._settings_by_application.values():
+            yield from getattr(settings, "file_names", list)()
+
     def _current_stamp(self) -> tuple[int, ...]:
         try:
             file_stat = self._path.stat()

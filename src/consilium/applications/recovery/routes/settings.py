@@ -50,3 +50,8 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def __post_init__(self) -> None:
         if self.patient_login and not self.record_number_system:
             raise ValueError("`patient_login` needs `record_number_system`")
+
+    def file_names(self) -> list[str]:
+        """Return the paths of the files that a gateway on another machine needs too."""
+        login = self.patient_login
+        return [login.client_secret] if login and login.client_secret else []

@@ -27,3 +27,7 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     trust_list: str = ""
     trusted: tuple[TrustedIssuer, ...] = ()
     file_cards: bool = True
+
+    def file_names(self) -> list[str]:
+        """Return the paths of the files that a gateway on another machine needs too."""
+        return [name for name in (self.trust_list, *(issuer.keys for issuer in self.trusted)) if name]

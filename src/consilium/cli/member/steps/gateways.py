@@ -6,14 +6,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consilium.cli.gateway.folder import FILE_KEYS, gateway_files, write_folder
+from consilium.cli.gateway.folder import FILE_KEYS, NODE_KEYS, gateway_files, write_folder
 from consilium.cli.member.documents import invalid
 from consilium.cli.member.member_file import GatewayEntry, Settings, stored_settings
 from consilium.cli.member.run import Run
 from consilium.database.layout import ID_FILE
 
-NODE_KEYS: Final = ("strict", "require_hybrid_calls", "require_hybrid_tls", "time_zone")
-"""The keys of `[node]` that apply to a gateway too."""
 COPIED_PARTS: Final = (
     *("wallet", "applications"),
     *(f"{section}." for section in FILE_KEYS),
@@ -54,10 +52,8 @@ def _require_own_folder(run: Run, name: str, folder: Path) -> None:
 
 
 def _files(run: Run, entry: GatewayEntry) -> tuple[Settings, dict[str, bytes]]:
-    config, node_ca = run.config, run.member.path(entry.node_ca) if entry.node_ca else None
-    settings, contents_by_name = gateway_files(config, entry.node_url, node_ca)
-    settings["node"] |= {key: value for key in NODE_KEYS if (value := getattr(config.node, key))}
-    return settings, contents_by_name
+    node_ca = run.member.path(entry.node_ca) if entry.node_ca else None
+    return gateway_files(run.config, entry.node_url, node_ca)
 
 
 def _is_current(run: Run, entry: GatewayEntry, folder: Path) -> bool:
