@@ -7,7 +7,7 @@ a node cannot start from an unfinished restore. The node applies the ledger's la
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -114,11 +114,16 @@ class Restore:
             if section == Section.DATABASE:
                 self._restore_database(config, on_failure).close()
             elif section == Section.DATA:
-                _claim_empty(config.data_dir, on_failure)
-                with self._open_database(config):
+                _claim_empty(
+                    config.data_dir,
+                    on_failure,
+                    kept_names=backup.bookkeeping_names(config.data_dir),
+                    remedy="if it is damaged, rename it first, or restore one store with --only vault or --only shares",
+                )
+                with self._open_database_for(config, section):
                     self._restore_data(config, {"data": config.data_dir})
             else:
-                with self._open_database(config):
+                with self._open_database_for(config, section):
                     self._restore_store(config, section)
             on_failure.pop_all()
         return self._report()
@@ -154,6 +159,19 @@ class Restore:
         database = open_database(config, open_wallet(config))
         self._reader.keys = database.keys
         return database
+
+    def _open_database_for(self, config: Config, section: Section) -> Database:
+        """Open the database that a restore of one section needs. If it is lost too, say which restore comes first."""
+        try:
+            return self._open_database(config)
+        except Refused as refusal:
+            if refusal.code != "database.missing":
+                raise
+            raise Refused(
+                "database.missing",
+                f"{refusal.detail}. If the database is lost too, run this command with `--only database` first, "
+                f"and then again with `--only {section.name.lower()}`",
+            ) from None
 
     def _restore_data(self, config: Config, roots: dict[str, Path]) -> None:
         """Restore the chain, the vault, the key shares and the files that belong in the folders of `roots`."""
@@ -267,20 +285,27 @@ class Restore:
         }
 
 
-def _claim_empty(folder: Path, on_failure: ExitStack) -> None:
-    """Check that a folder is empty or missing, and arrange for it to be emptied again if the restore fails."""
-    if existing_names := sorted({*files.names_in(folder)} - files.NAMES_OF_DISKS):
-        raise Refused(
-            "store.exists",
-            f"{folder} holds {', '.join(existing_names[:5])}; name an empty folder, or restore one store with --only",
-        )
+def _claim_empty(
+    folder: Path,
+    on_failure: ExitStack,
+    *,
+    kept_names: Collection[str] = (),
+    remedy: str = "name an empty folder, or restore one store with --only",
+) -> None:
+    """Check that a folder is empty or missing, and arrange for it to be emptied again if the restore fails.
+
+    The folder may hold the files in `kept_names`, and a failed restore leaves them there.
+    """
+    ignored_names = {*files.NAMES_OF_DISKS, *kept_names}
+    if existing_names := sorted({*files.names_in(folder)} - ignored_names):
+        raise Refused("store.exists", f"{folder} holds {', '.join(existing_names[:5])}; {remedy}")
     if not folder.exists():
         folder.mkdir(0o700, parents=True)
         on_failure.callback(folder.rmdir)
 
     @on_failure.callback
     def clear() -> None:
-        for name in {*files.names_in(folder)} - files.NAMES_OF_DISKS:
+        for name in {*files.names_in(folder)} - ignored_names:
             if (folder / name).is_dir():
                 shutil.rmtree(folder / name)
             else:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from consilium.appkit import plugins
+from consilium.config import unconfirmed_periods
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.loader import Config
 from consilium.config.sections import HISTORY_FILE, PORTS_FILE
@@ -191,18 +192,22 @@ def tip_of(chain: KeyValueReader) -> Tip | OldTip:
     return codec.decode(raw, OldTip, TIP_BYTES_MAX) if is_old else codec.decode(raw, Tip, TIP_BYTES_MAX)
 
 
+def bookkeeping_names(data_dir: Path) -> set[str]:
+    """Return the names that may exist in a lost data folder, because a failed start or a restore of the database
+    writes them. They do not prevent a restore.
+    """
+    return {PORTS_FILE, HISTORY_FILE, *unconfirmed_periods.marker_names(data_dir)}
+
+
 def _require_vacant(data_dir: Path) -> None:
-    if data_dir.exists():
-        existing_names = sorted(
-            {*names_in(data_dir)} - {PORTS_FILE, HISTORY_FILE, RESTORING_FOLDER, *NAMES_OF_DISKS}
+    ignored_names = {RESTORING_FOLDER, *NAMES_OF_DISKS, *bookkeeping_names(data_dir)}
+    if data_dir.exists() and (existing_names := sorted({*names_in(data_dir)} - ignored_names)):
+        raise Refused(
+            "store.exists",
+            f"{data_dir} holds {', '.join(existing_names)}, which may be newer than the backup; "
+            "to replace one store and "
+            'keep the rest, follow "Damaged store" in docs/guides/operators/runbook.md',
         )
-        if existing_names:
-            raise Refused(
-                "store.exists",
-                f"{data_dir} holds {', '.join(existing_names)}, which may be newer than the backup; "
-                "to replace one store and "
-                'keep the rest, follow "Damaged store" in docs/guides/operators/runbook.md',
-            )
 
 
 def _check_head(backup_header: Head, genesis: Genesis, key: SigningKey) -> None:

@@ -35,6 +35,11 @@ def read_all(data_dir: Path) -> dict[Path, UnconfirmedPeriod]:
     }
 
 
+def marker_names(data_dir: Path) -> set[str]:
+    """Return the names of the files that restoring the database has left in the data folder for the node."""
+    return {path.name for pattern in (RESTORED_FILE, FILES) for path in data_dir.glob(pattern)}
+
+
 def is_comparison_due(data_dir: Path) -> bool:
     """Return whether the node has yet to make its first attempt to examine a restore."""
     return (data_dir / RESTORED_FILE).exists() and any(data_dir.glob(FILES))

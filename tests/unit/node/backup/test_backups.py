@@ -1,6 +1,7 @@
 """A backup restores the whole institution, writes only what changed, forgets erased patients and reports damage."""
 
 import datetime
+import io
 import os
 import shutil
 import sqlite3
@@ -14,6 +15,7 @@ from typer.testing import CliRunner
 from consilium.cli.gateway.database import require_in_backup
 from consilium.cli.main import app
 from consilium.client.crypto.envelope import envelope_digest, envelope_hasher
+from consilium.config import unconfirmed_periods
 from consilium.config.backup_status import read_status
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
@@ -24,6 +26,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.backup import create, journal, key_store, keys, packs
 from consilium.node.backup.repository import Pack, Section, open_repository
 from consilium.node.backup.verify import backup_state
+from consilium.node.stores import backup as backup_file
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
 
@@ -435,6 +438,63 @@ def test_restoring_one_store_leaves_the_other_stores_unchanged(institution):
     assert institution.texts("notes") == ["Ada"]
     assert ShareVault(institution.stores.shares).share(b"k" * 16, 0) == b"share"
     assert vault_of(institution).has(envelope_digest(b"newer than the backup"))
+
+
+def lose_data_and_database(institution):
+    institution.section = institution.config.backup
+    institution.stack.close()
+    shutil.rmtree(institution.folder / "database", ignore_errors=True)
+    shutil.rmtree(institution.config.data_dir)
+    change_config(institution.folder / CONFIG_FILE, {"database.url": institution.new_url()})
+
+
+def test_a_lost_database_and_a_lost_data_folder_are_restored_in_the_order_that_the_error_names(institution):
+    institution.admit(ADA, "Ada")
+    ShareVault(institution.stores.shares).put_share(b"k" * 16, 0, b"share")
+    institution.back_up()
+    lose_data_and_database(institution)
+    config = institution.config
+    for section in (Section.DATA, Section.SHARES):
+        with pytest.raises(Refused, match=f"`--only database` first.*`--only {section.name.lower()}`"):
+            institution.restorer().restore_section(config, section)
+    for section in (Section.DATABASE, Section.DATA):
+        institution.restorer().restore_section(config, section)
+    assert unconfirmed_periods.is_comparison_due(config.data_dir)
+    with pytest.raises(Refused, match=r"holds chain.*rename it first"):
+        institution.restorer().restore_section(config, Section.DATA)
+    institution.open()
+    assert institution.texts("notes") == ["Ada"]
+    assert ShareVault(institution.stores.shares).share(b"k" * 16, 0) == b"share"
+
+
+def test_a_failed_restore_of_the_data_folder_keeps_the_markers_of_the_restored_database(
+    institution, monkeypatch
+):
+    """Without the markers, the node would not apply the ledger's erasures to the restored rows."""
+    institution.back_up()
+    lose_data_and_database(institution)
+    config = institution.config
+    institution.restorer().restore_section(config, Section.DATABASE)
+    marker_paths = sorted(config.data_dir.iterdir())
+
+    def fail(*_):
+        raise Refused("store.corrupt")
+
+    monkeypatch.setattr(backup_file, "install_stores", fail)
+    assert code_of(lambda: institution.restorer().restore_section(config, Section.DATA)) == "store.corrupt"
+    assert sorted(config.data_dir.iterdir()) == marker_paths
+    assert unconfirmed_periods.is_comparison_due(config.data_dir)
+
+
+def test_a_backup_file_can_be_restored_after_the_database(institution):
+    institution.back_up()
+    institution.stack.close()
+    content = b"".join(backup_file.backup_stopped(institution.config, institution.now_ms))
+    lose_data_and_database(institution)
+    institution.restorer().restore_section(institution.config, Section.DATABASE)
+    backup_file.restore(institution.config, io.BytesIO(content))
+    assert unconfirmed_periods.is_comparison_due(institution.config.data_dir)
+    institution.open()
 
 
 def test_a_restore_can_keep_a_surviving_database(institution):
