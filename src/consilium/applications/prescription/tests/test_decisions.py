@@ -228,7 +228,7 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
         await page.get_by_text(f"Ramipril 5 mg is {action.lower()}d.").wait_for()
     await page.get_by_role("button", name="Close", exact=True).click()
 
-    await press("Review medicines after the discharge")
+    await press("Discharge medicines")
     review = page.locator("cs-reconciliation")
     await expect(review.locator("[data-change=added]")).to_contain_text("Amlodipine")
     await expect(review.locator("[data-change=unchanged]")).to_have_count(3)

@@ -34,7 +34,7 @@ export default {
   "decide.pending": "Your decision is saved, but a prescription could not be updated yet. Consilium keeps trying. Call the pharmacy if it is urgent.",
   "decide.prescribe": "Prescribe the new dosage",
   "reconcile.title": "Review medicines",
-  "reconcile.due": "Review medicines after the discharge",
+  "reconcile.due": "Discharge medicines",
   "reconcile.stay": "This page compares today's list with the list before {institution} admitted the patient on {start}.",
   "reconcile.noStay": "The records that you can see show no recent discharge, so this is today's list.",
   "reconcile.letters": "Read the hospital's letters too, because the list does not show changes that only a letter mentions.",
