@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Annotated
+from urllib.parse import urlsplit
 
 import msgspec
 import typer
@@ -17,6 +20,8 @@ from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import Target, node_config, target, wallet_of
 from consilium.cli.context.voting_wallet import VotingPassphrase, VotingWallet, with_voting_keys
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.portal_client import PortalClient
 from consilium.client.session import Session
 from consilium.client.user_files import write_json
 from consilium.client.wallet import Wallet
@@ -24,11 +29,13 @@ from consilium.config.layout import CARD_FILE
 from consilium.config.loader import Config
 from consilium.contracts.network.ballot import ReplaceValidator
 from consilium.ledger.crypto import KEY_BYTES, SigningKey
+from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
 from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card, read_genesis
 from consilium.node.membership.keys.node_key import pending_key
 from consilium.node.membership.keys.rotation import replace_node_key
 from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, load_node_key, write_atomically
+from consilium.runtime.net.listener import is_loopback
 
 
 def add_to(app: typer.Typer) -> None:
@@ -55,7 +62,8 @@ def new_key(
     folder: Annotated[Path, argument("DIR", "The node's folder.")],
     is_lost: Annotated[bool, option("--lost", "Replace the key by vote, without the old one.")] = False,
     via: Annotated[
-        str | None, option("--via NODE", "With --lost, the RPC address of another member's node.")
+        str | None,
+        option("--via NODE", "With --lost, the address of another member's portal listener or RPC."),
     ] = None,
     lost_key: Annotated[
         bytes | None,
@@ -112,8 +120,7 @@ def _write_lost_key_request(
     node_target, wallet = target(member_node_url), wallet_of(config)
 
     async def run() -> ReplaceValidator:
-        async with node_target.client() as rpc:
-            session = Session(rpc, read_genesis(config.genesis_path), wallet, clock_ms=wall_ms)
+        async with _peer_session(config, wallet, node_target) as session:
             return await replacement_request(session, config, lost_key)
 
     change = asyncio.run(run())
@@ -124,12 +131,14 @@ def _write_lost_key_request(
 
 def _replace_lost_key(config: Config, wallet: Wallet, node_target: Target, lost_key: bytes | None) -> Answer:
     from consilium.node.membership.keys.lost_key import replace_lost_key
+    from consilium.runtime.logging.setup import configure_logging
+
+    configure_logging(
+        "error", config.log.format
+    )  # Otherwise, installing the key would log into the command's output.
 
     async def run() -> tuple[SigningKey, bytes | None]:
-        async with node_target.client() as rpc:
-            session = Session(
-                rpc, read_genesis(config.genesis_path), wallet, clock_ms=wall_ms, certified=True
-            )
+        async with _peer_session(config, wallet, node_target) as session:
             return await replace_lost_key(session, config, lost_key)
 
     replacement_key, proposal_id = asyncio.run(run())
@@ -148,6 +157,33 @@ def _replace_lost_key(config: Config, wallet: Wallet, node_target: Target, lost_
         json_output,
         f"{config.folder} has the key {replacement_key.public.hex()}: start the node, and make a backup",
     )
+
+
+@asynccontextmanager
+async def _peer_session(config: Config, wallet: Wallet, peer: Target) -> AsyncIterator[Session]:
+    """Yield the institution's session on another member's node, through its RPC or its portal listener.
+
+    A strict node admits other members only at its portal listener, which shows proposals to a caller with a portal
+    token. An eavesdropper could use that token for an hour, so it never crosses a network without TLS.
+    """
+    genesis, url_parts = read_genesis(config.genesis_path), urlsplit(peer.url)
+    is_protected = url_parts.scheme == "https" or is_loopback(url_parts.hostname or "")
+    client: RpcClient = (
+        PortalClient([peer.url], genesis.chain_id, wallet.signing, wall_ms)
+        if peer.config is None and is_protected
+        else peer.client()
+    )
+    try:
+        async with client as rpc:
+            yield Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True)
+    except Refused as refusal:
+        if refusal.code == "rpc.unauthorised" or (refusal.code == "portal.unauthorised" and not is_protected):
+            raise Refused(
+                "cli.bad_value",
+                f"--via {peer.url} refused the call ({refusal.code}); "
+                "give the https address of that member's portal listener",
+            ) from None
+        raise
 
 
 def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:
