@@ -1,4 +1,20 @@
-"""The bounds within which the models hold, and the changes that must make them fail."""
+"""The bounds within which the models hold, and the changes that must make them fail.
+
+The models also copy the following rules from the code, but do not check them, because no assertion depends on them.
+
+- Only the primary proposes, and some claim must name a proposal's certificate. Agreement holds for any proposer, and
+  for any certificate that is at least as high as the claims.
+- A replica joins f + 1 requests for a view, and a view's timer waits for a quorum. Both rules bring replicas into one
+  view, but `healing.pml` does that anyway, because it always lets the earliest view expire first.
+- A restart needs a quorum of the current set, and its floor exceeds the reported votes and a stale log. The quorum of
+  the next set already bounds every vote.
+- A restart ignores a tip that an unknown set has signed. Nobody forges a certificate in the models.
+- A validator with an intact log resumes above the reported tips, and at that log's height or later. The models never
+  restore a chain that is older than its log.
+- After a recovery, a validator votes only on top of the base, and only an approver starts an empty log. The model moves
+  a validator to the base when it adopts a generation, and loses no log afterwards.
+- A log that began in a recovery which reported a loss makes no witness. The model accepts that earlier report.
+"""
 
 from typing import NamedTuple
 
@@ -10,6 +26,7 @@ HEALING = "views", f"{BYZANTINE} FAULTY_VIEWS=2 PROGRESS"
 TWO_LOSSES = "restart", f"{LOST_LOGS} HEIGHTS=4"
 SET_CHANGE = "validators", f"{BYZANTINE} HEIGHTS=4"
 SET_CHANGE_WITH_LOSSES = "validators", "LOST_LOGS=1 HEIGHTS=4"
+SHORT_SET_CHANGE_WITH_LOSSES = "validators", "LOST_LOGS=1 HEIGHTS=3"
 ONE_RECOVERY = "generations", f"{BYZANTINE} HEIGHTS=1"
 
 SMALL_BOUNDS = [
@@ -20,7 +37,7 @@ SMALL_BOUNDS = [
     ("views", f"{LOST_LOGS} FAULTY_VIEWS=2"),
     TWO_LOSSES,
     SET_CHANGE,
-    ("validators", "LOST_LOGS=1 HEIGHTS=3"),
+    SHORT_SET_CHANGE_WITH_LOSSES,
     ONE_RECOVERY,
 ]
 LARGER_BOUNDS = [
@@ -103,6 +120,12 @@ VOTING_MUTANTS = [
         ("new_view == 0 || IS_QUORUM(claimants, validators)", "new_view == 0 || claimants != 0"),
     ),
     Mutant(
+        "a repeated block needs no quorum of claims",
+        THREE_VIEWS,
+        TWO_DECISIONS,
+        ("IS_QUORUM(claimants | claim_senders, validators)", "true"),
+    ),
+    Mutant(
         "any claim's certificate will do, not the highest's",
         THREE_VIEWS,
         TWO_DECISIONS,
@@ -139,6 +162,12 @@ PROGRESS_MUTANTS = [
         "view changes are not resent", HEALING, DEADLOCK, ("resends_view_change(other)", "other == replica")
     ),
     Mutant("the primary never changes", HEALING, TOO_MANY_VIEWS, ("((view) % N)", "0")),
+    Mutant(
+        "the primary proposes before a quorum has requested its view",
+        HEALING,
+        REJECTED_PROPOSAL,
+        ("exact_requests >= QUORUM(validators)", "true"),
+    ),
     Mutant(
         "the primary ignores the highest claim",
         HEALING,
@@ -190,6 +219,15 @@ RESTART_MUTANTS = [
     ),
     Mutant("a network with blocks passes as new", TWO_LOSSES, LOW_FLOOR, (" && (top) == 0", "")),
     Mutant(
+        "a network with a reported vote passes as new", TWO_LOSSES, LOW_FLOOR, (" && (reported) == 0", "")
+    ),
+    Mutant(
+        "a restart counts tips that the validator lacks",
+        SHORT_SET_CHANGE_WITH_LOSSES,
+        LOW_FLOOR,
+        ("(holders) & (reached)", "(holders)"),
+    ),
+    Mutant(
         "the next set of validators need not answer a restart",
         SET_CHANGE_WITH_LOSSES,
         FORK,
@@ -235,6 +273,12 @@ RECOVERY_MUTANTS = [
         ONE_RECOVERY,
         FORK,
         ("!HAS(forgetful, me) && approved[me]", "approved[me]"),
+    ),
+    Mutant(
+        "a validator votes twice at a height of a generation",
+        ONE_RECOVERY,
+        FORK,
+        ("HEIGHTS && voted_height[me] <= height_of(tip[me])", "HEIGHTS"),
     ),
     Mutant(
         "a generation is adopted twice",

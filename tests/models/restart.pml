@@ -122,8 +122,9 @@ inline judge() {
   log_height = (has_log -> tip[FORGETFUL] : 0);
   is_covered = reported <= log_height;
   answers = COUNTED(has_log, is_covered, top, reported, answers, holders, reached_peers);
-  /* A network can look new in its first two heights, or later if another wiped validator completes the quorum. */
-  is_exempt = is_founding && (open_height <= 2 || !IS_QUORUM(holders, validators_at(1)));
+  /* A network can look new in its first two heights, or later if another wiped validator completes the quorum.
+     A reported vote must rule that out. */
+  is_exempt = is_founding && reported == 0 && (open_height <= 2 || !IS_QUORUM(holders, validators_at(1)));
   if
   :: IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2)) ->
     floor[FORGETFUL] = FLOOR(has_log, log_height, is_covered, top, reported);
