@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import errno
 import os
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import Final
 
 from consilium.config.loader import Config
 from consilium.node.stores.backup import tip_of
@@ -20,6 +22,8 @@ from consilium.runtime import disk_errors
 from consilium.storage.kv import KeyValue, MemoryKV, Write
 from consilium.storage.promise import MemoryVoteLog, Promises
 from consilium.testkit.simulation.loop import is_killed
+
+ROW_BYTES: Final = 150
 
 
 class Space:
@@ -44,6 +48,10 @@ class _Store(MemoryKV):
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
         self._require_space()
         super().write(writes, sync=sync)
+
+    def size_bytes(self, prefix: bytes) -> int:
+        """Estimate the size, as LevelDB does. Adding up the rows would read the whole chain every few seconds."""
+        return (bisect_left(self._keys, prefix + b"\xff") - bisect_left(self._keys, prefix)) * ROW_BYTES
 
 
 class _VoteLog(MemoryVoteLog):

@@ -15,10 +15,13 @@ from random import Random
 from typing import Any, Final, Literal
 from weakref import WeakKeyDictionary
 
+import msgspec
+
 from consilium.runtime.periodic import share_wakeups
 from consilium.runtime.retry import Retry
+from consilium.testkit.simulation.scheduler import Scheduler
 from consilium.testkit.simulation.transport import HOST, MemoryTransport
-from consilium.testkit.virtual_time import START_S, VirtualTimeLoop
+from consilium.testkit.virtual_time import START_S
 
 BEGINS_S: Final = 1_894_006_800
 """Every simulation begins on Monday, 7 January 2030, at 09:00 UTC."""
@@ -44,6 +47,7 @@ A node applies an erasure to the database up to a second after its block, so a w
 RARE_DELAYS_S: Final = (0.0,) * 60 + (0.001, 0.003, 0.01, 0.05)
 """The delays of threads, and of all other calls while one kind is slow."""
 
+_pack: Final = msgspec.msgpack.Encoder().encode
 current_process: ContextVar[Process | None] = ContextVar("simulated process", default=None)
 
 
@@ -92,17 +96,31 @@ def is_killed() -> bool:
 
 
 def submit_inline(executor: object, work: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-    """Replace `ThreadPoolExecutor.submit`, and run the call at once. A killed process may only close its files."""
+    """Replace `ThreadPoolExecutor.submit`, and run the call at once."""
     future: Future[Any] = Future()
-    function = work.args[0] if isinstance(work, partial) and work.args else work
-    if is_killed() and getattr(function, "__name__", "") != "close":
-        future.cancel()
-        return future
-    try:
-        future.set_result(work(*args, **kwargs))
-    except BaseException as error:  # noqa: BLE001 - the caller receives it, as from a thread
-        future.set_exception(error)
+    _settle(future, *_outcome_of(work, args, kwargs))
     return future
+
+
+def _outcome_of(work: Callable[..., Any], args: Any, kwargs: Any) -> tuple[Any, BaseException | None]:
+    """Return a call's result and its error. In a killed process, only calls that close files run."""
+    if is_killed():
+        function = work.args[0] if isinstance(work, partial) and work.args else work
+        if getattr(function, "__name__", "") != "close":
+            return None, asyncio.CancelledError()
+    try:
+        return work(*args, **kwargs), None
+    except BaseException as error:  # noqa: BLE001 - the caller receives it, as from a thread
+        return None, error
+
+
+def _settle(future: Future[Any] | asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
+    if future.cancelled() or isinstance(error, asyncio.CancelledError):
+        future.cancel()
+    elif error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)
 
 
 class _NumberedTask(asyncio.Task[Any]):
@@ -116,10 +134,8 @@ class _NumberedTask(asyncio.Task[Any]):
         return self._number
 
 
-class SimulatedLoop(VirtualTimeLoop):
+class SimulatedLoop(Scheduler):
     """A loop whose clients can reach only the listeners in `ports`."""
-
-    get_debug = bool  # This returns False much faster than a method, and every future and callback asks.
 
     def __init__(self) -> None:
         super().__init__()
@@ -129,23 +145,14 @@ class SimulatedLoop(VirtualTimeLoop):
         """How far the wall clock of each process is ahead, by the process's name."""
         self._dialled: WeakKeyDictionary[socket.socket, MemoryTransport] = WeakKeyDictionary()
         self._task_numbers = count()
-        self._selector.select = self._advance  # type: ignore[attr-defined]
         self._delays: Random | None = None
         self._slow_pause: Pause | None = None
         self.trace_hash = hashlib.sha256()
         """The hash of all messages so far, with their times."""
 
-    def _advance(self, timeout_s: float | None) -> tuple[()]:
-        """Replace the selector, because no real socket is open."""
-        if timeout_s is None:
-            raise RuntimeError("every simulated task waits, and no timer is set")
-        if timeout_s:
-            self._skip(timeout_s)
-        return ()
-
     def trace(self, channel: object, message: bytes) -> None:
         """Add a message to the trace by which two runs are compared."""
-        self.trace_hash.update(f"{self._now_s} {channel} ".encode() + message)
+        self.trace_hash.update(_pack((self._now_s, channel, message)))
 
     @property
     def delays(self) -> Random | None:
@@ -192,13 +199,6 @@ class SimulatedLoop(VirtualTimeLoop):
             self.jump(max(0, (end_s - self.time()) / strides_left - STRIDE_REST_S))
         await asyncio.sleep(end_s - self.time())
 
-    def call_soon(  # type: ignore[override]
-        self, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.Handle:
-        """Schedule a callback without the checks of asyncio's debug mode."""
-        self._ready.append(handle := asyncio.Handle(callback, args, self, context))  # type: ignore[attr-defined]
-        return handle
-
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         task = _NumberedTask(next(self._task_numbers), coro, loop=self, **options)
         context = options.get("context")
@@ -211,7 +211,9 @@ class SimulatedLoop(VirtualTimeLoop):
     def run_in_executor(  # type: ignore[override]
         self, executor: object, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        return self.wrap_future(submit_inline(executor, func, *args))
+        future = self.create_future()
+        self.call_soon(_settle, future, *_outcome_of(func, args, {}))
+        return future
 
     def wrap_future(self, finished_call: Future[Any], *, loop: object = None) -> asyncio.Future[Any]:
         """Replace `asyncio.wrap_future`. Other tasks run before the caller gets the result, as with a real thread."""
@@ -242,9 +244,6 @@ class SimulatedLoop(VirtualTimeLoop):
     ) -> tuple[MemoryTransport, Any]:
         return self._attach(sock, protocol_factory())
 
-    def _write_to_self(self) -> None:
-        """Do nothing, because the loop never sleeps while another thread runs."""
-
     def _dial(self, host: str, port: int) -> MemoryTransport:
         if host not in LOCAL_HOSTS or port not in self.ports or is_killed():
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"nothing listens at {host}:{port}")
@@ -268,12 +267,8 @@ class SimulatedLoop(VirtualTimeLoop):
 
 
 def _copy_outcome(finished_call: Future[Any], future: asyncio.Future[Any]) -> None:
-    if future.cancelled() or finished_call.cancelled():
-        future.cancel()
-    elif (error := finished_call.exception()) is not None:
-        future.set_exception(error)
-    else:
-        future.set_result(finished_call.result())
+    error = asyncio.CancelledError() if finished_call.cancelled() else finished_call.exception()
+    _settle(future, finished_call.result() if error is None else None, error)
 
 
 def simulated_loop() -> SimulatedLoop:

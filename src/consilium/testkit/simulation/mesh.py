@@ -95,10 +95,12 @@ class MemoryMesh(Mesh):
 
     def reaches(self, other: MemoryMesh) -> bool:
         """Return whether this mesh is connected to another."""
-        cut = self.switch.links.cut
-        are_members = other.key in self._members and self.key in other._members
-        is_cut = (self.index, other.index) in cut or (other.index, self.index) in cut
-        return are_members and not is_cut and self.is_up and other.is_up
+        if (cut := self.switch.links.cut) and {
+            (self.index, other.index),
+            (other.index, self.index),
+        } & cut.keys():
+            return False
+        return other.key in self._members and self.key in other._members and self.is_up and other.is_up
 
     def receive(self, peer: bytes, lane: Lane, kind: int, body: bytes) -> None:
         """Queue a message for the node's handler."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import random
 import time
@@ -37,6 +38,8 @@ REPLACED: Final = {
     "Identity provider": "The gateway's demo login",
     "Randomness": "A stream from the seed, also for libsodium and OpenSSL",
     "Key stretching and RSA keys": "A low cost, and reused keys",
+    "Garbage collection": "One collection after each round of actions",
+    "Free disk space": "A constant. A full disk refuses writes without a warning.",
     "Logging": "A list of warnings and errors, which the run checks",
 }
 """The replacement for each real component. A test compares this table with docs/internals/simulation.md."""
@@ -81,6 +84,9 @@ def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = True) -> I
     with ExitStack() as stack:
         stack.callback(random.setstate, random.getstate())
         random.seed(key_seed)
+        if gc.isenabled():
+            stack.callback(gc.enable)
+            gc.disable()
         for owner, name, replacement in replacements:
             stack.enter_context(patch.object(owner, name, replacement))
         yield
