@@ -57,7 +57,7 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     )
     option("--shrink", type=int, default=SHRINK_RUNS_MAX, metavar="RUNS", help="0 skips the replays too")
     option(
-        "--save", metavar="NAME", help="save the first failure as the test tests/simulation/stories/NAME.json"
+        "--save", metavar="NAME", help="save failures as the tests tests/simulation/stories/NAME[_SEED].json"
     )
     option("--replay", type=Path, metavar="FILE", help="run a saved story instead of seeds")
     option("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
@@ -136,11 +136,16 @@ def print_failure(outcome: Outcome, failure: Failure | None, arguments: argparse
 
 
 def feature_report(outcomes: list[Outcome]) -> dict[str, Any]:
-    """Count the stories in which each pair of groups met, which means that an action of each one succeeded."""
-    groups = sorted({action.partition(".")[0] for action in load_catalogue().actions})
+    """Count the stories in which each pair of groups met, which means that an action of each one ran to its end.
+
+    An action that only prepares its group does not count.
+    """
+    actions = load_catalogue().actions
+    groups = sorted({action.partition(".")[0] for action in actions})
     story_counts = dict.fromkeys(combinations(groups, 2), 0)
     for outcome in outcomes:
-        for pair in combinations(sorted({action.partition(".")[0] for action, _ in outcome.pairs}), 2):
+        uses = [action for action, _ in outcome.pairs if not actions[action].is_preparation]
+        for pair in combinations(sorted({action.partition(".")[0] for action in uses}), 2):
             story_counts[pair] += 1
     overlaps = sum((outcome.overlaps for outcome in outcomes), Counter())
     return {
@@ -197,9 +202,10 @@ def main(words: Sequence[str]) -> int:
         if outcome.invariant:
             failures.append(failure.outcome if failure else outcome)
             print_failure(outcome, failure, arguments)
-    if failures and arguments.save:
-        STORIES.mkdir(exist_ok=True)
-        save_story(STORIES / f"{arguments.save}.json", failures[0])
+            if arguments.save:
+                suffix = f"_{outcome.seed}" if len(failures) > 1 else ""
+                STORIES.mkdir(exist_ok=True)
+                save_story(STORIES / f"{arguments.save}{suffix}.json", failures[-1])
     report = report_of(outcomes, failures, time.monotonic() - started_s)
     if arguments.json:
         print(json.dumps(report, indent=2))

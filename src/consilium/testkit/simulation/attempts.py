@@ -36,6 +36,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import watch_prediction
 from consilium.testkit.simulation.model import Answer, Fact
 from consilium.testkit.simulation.world import World
 
@@ -88,7 +89,7 @@ class Attempt(Action, frozen=True):
         return True
 
     def changes(self, world: World) -> Iterable[Fact]:
-        """Return the facts that hold after a success. This is called once, and not for a forbidden attempt."""
+        """Return the facts that hold after a success. This is called once, unless the attempt must fail."""
         return ()
 
     async def perform(self, world: World, session: Session) -> None:
@@ -114,11 +115,15 @@ class Attempt(Action, frozen=True):
         is_member = self.actor in world.members
         session = world.institution(self.actor).session if is_member else world.session(self.actor)
         is_allowed = self.is_allowed(world)
+        is_outdated = watch_prediction()
         facts = () if is_allowed is False else self.changes(world)
         with world.attempt(is_allowed or None, self.sentence()), world.changing(*facts):
             await self.perform(world, session)
             if is_allowed is False:
-                raise Violation(self.invariant_name, f"the product accepted this: {self.sentence()}")
+                if not is_outdated():
+                    raise Violation(self.invariant_name, f"the product accepted this: {self.sentence()}")
+                with world.changing(*self.changes(world)):
+                    pass  # An overlapping action has allowed the attempt.
 
     @classmethod
     def _allowed(cls, world: World, candidates: Iterable[Self]) -> list[Self]:

@@ -93,6 +93,8 @@ class Action(msgspec.Struct, frozen=True):
     """Whether a crash or another action may happen while the action runs."""
     is_concurrent: ClassVar[bool] = False
     """Whether it may also overlap the actions of its own package, because it shares only `Fact`s with them."""
+    is_preparation: ClassVar[bool] = False
+    """Whether it only sets the scene, and so does not count as a use of its group's feature."""
     founding_protocol: ClassVar[int | None] = None
     """The protocol version on which the network begins if the story has this action."""
 

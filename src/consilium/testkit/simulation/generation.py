@@ -9,6 +9,7 @@ from itertools import groupby
 from random import Random
 from typing import Final
 
+from consilium.testkit.simulation.actions import people
 from consilium.testkit.simulation.declarations import Action, Catalogue, Skip, Step
 from consilium.testkit.simulation.races import with_rivals
 from consilium.testkit.simulation.world import World
@@ -18,7 +19,7 @@ UNUSED_GROUP_SHARE: Final = 0.4
 """How often a round prefers a group that has had no action yet, so that the selected features really meet."""
 BASIC_GROUPS: Final = ("charts", "clock", "consents", "disclosures", "people")
 """The groups that join the named ones. The list is fixed, so that a new group changes no test's story."""
-BREADTHS: Final = (0.25, 0.25, 0.5, 1.0, 2.5)
+BREADTHS: Final = (0.25, 0.25, 0.5, 1.0, 4.0)
 """Each story multiplies the frequencies by one of these. Narrow stories go deep, and in broad ones pairs meet."""
 
 
@@ -64,8 +65,11 @@ def generate(
     """Yield each round after the previous one has run, because the fields come from the model's state."""
     weights = [action.weight for action in action_types]
     opening = [action for action in action_types for _ in range(action.opening)]
-    opening.sort(key=lambda action: action.founding_protocol is None)
-    index, unused_types = 0, [action for action in action_types if action.weight]
+    opening.sort(key=lambda action: (action.founding_protocol is None, action.__module__ != people.__name__))
+    index, unused_types = (
+        0,
+        [action for action in action_types if action.weight and not action.is_preparation],
+    )
     while index < step_count:
         # Each step has its own generator, so that one more random choice in an action changes no other step.
         rng = Random(f"step {seed} {index}")
@@ -77,7 +81,7 @@ def generate(
         if action := _first_possible([*opening[index : index + 1], *due_types, *drawn_types], world, rng):
             actions = [(0, action)] if index < len(opening) else with_rivals(action, action_types, world, rng)
             yield Round(index, actions)
-        used_groups = {type(action).__module__ for _, action in actions}
+        used_groups = {type(action).__module__ for _, action in actions if not action.is_preparation}
         unused_types = [action for action in unused_types if action.__module__ not in used_groups]
         index += len(actions) or 1
 

@@ -18,13 +18,21 @@ CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
 GENERAL: Final = "general"
 CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
 """The categories that the stories use. A provision that has all of them covers every category."""
+ONLY_GENERAL: Final = frozenset({GENERAL})
 FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
-LIMITED_ROLES: Final[dict[str, tuple[str, ...]]] = {
-    "prescription.pharmacist": ("AllergyIntolerance", "Immunization", "MedicationRequest", "Observation"),
-    "claims.billing-clerk": ("Condition",),
-    "recovery.receptionist": (),
+PHARMACY_KINDS: Final = (
+    "AllergyIntolerance",
+    "Immunization",
+    "MedicationDispense",
+    "MedicationRequest",
+    "MedicationStatement",
+)
+LIMITED_ROLES: Final[dict[str, dict[str, frozenset[str]]]] = {
+    "prescription.pharmacist": dict.fromkeys(PHARMACY_KINDS, CATEGORIES) | {"Observation": ONLY_GENERAL},
+    "claims.billing-clerk": dict.fromkeys(("Condition", "Encounter"), ONLY_GENERAL),
+    "recovery.receptionist": {},
 }
-"""The kinds of general record that each role may read, of those that the stories write."""
+"""The categories that each role may read, for each kind of record that the stories write."""
 PAYMENT_ROLES: Final = frozenset({"claims.billing-clerk"})
 CLOCK_MARGIN_MS: Final = 5 * 60_000
 """The ledger's time lags behind the clock, so a deadline is uncertain within this distance."""
@@ -198,6 +206,10 @@ class Model:
                     accounts += [other for other in pair if other not in accounts]
         return set(accounts[1:])
 
+    def has_other_accounts(self, patient: str, hospital: str) -> bool:
+        """Return whether a hospital shows a linked or merged account's records in this patient's chart."""
+        return bool(self.people[patient].linked_account or self.merged_with(patient, hospital))
+
     def has_merged_block(self, patient: str, reader: Person) -> bool:
         """Return whether a merged account may block a staff member or their employer. Only gateways apply it."""
         accounts = self.merged_with(patient, reader.institution)
@@ -339,7 +351,7 @@ def _includes(categories: frozenset[str], category: str) -> Answer:
 def _role_allows(reader: Person, item: Item) -> Answer:
     """Return whether a staff member's roles cover a record. The model does not know every role."""
     return any_of(
-        item.kind in LIMITED_ROLES[role] and item.category == GENERAL
+        item.category in LIMITED_ROLES[role].get(item.kind, ())
         if role in LIMITED_ROLES
         else role in FULL_ROLES or None
         for role in reader.roles

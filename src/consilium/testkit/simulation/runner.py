@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import re
 import tempfile
@@ -169,9 +170,18 @@ class _Run:
             self._print_log()
 
     async def _live(self, world: World, story: Iterator[Round]) -> None:
-        while not self._violations and (next_round := next(story, None)) is not None:
-            await self._guarded(self._play(world, next_round), NO_ERRORS)
+        async def play_next() -> None:
+            nonlocal has_ended
+            if (next_round := next(story, None)) is None:
+                has_ended = True
+            else:
+                await self._play(world, next_round)
+
+        has_ended = False
+        while not self._violations and not has_ended:
+            await self._guarded(play_next(), NO_ERRORS)
             await self._check(world, "step")
+            gc.collect(1)  # Finalizers start tasks, so they must run at the same moments in a replay.
         if not self._violations:
             self._tell("All faults end, and the final checks run.")
             await self._guarded(self._end_faults(world), DRAINED)
@@ -204,6 +214,10 @@ class _Run:
                 if participant.rivals and participant.changes and not is_disturbed():
                     with suppress(*REFUSALS):  # A rival may crash a node.
                         await world.settle()
+            if (
+                len(participants) < 2
+            ):  # The last action has no rival, and a slow story wastes time on polling.
+                loop.delays = None
 
         if is_overlap:
             loop.delays = Random(f"delays {outcome.seed} {outcome.attempt} {played_round.number}")
@@ -228,8 +242,10 @@ class _Run:
             async with world.interrupting(is_interruptible):
                 await action.run(world)
         except WithheldReply:
+            model = world.model
             if not is_contended() and not any(
-                block.grantee in world.model.staff for block in world.model.blocks.values()
+                block.grantee in model.staff and model.is_in_force(block) is not False
+                for block in model.blocks.values()
             ):
                 raise
             return " The gateway withholds the result."

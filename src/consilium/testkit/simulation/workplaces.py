@@ -42,6 +42,7 @@ class SetUp(Action, frozen=True):
 
     weight = 0
     is_interruptible = False
+    is_preparation = True
 
     @classmethod
     def has_run(cls, world: World) -> bool:

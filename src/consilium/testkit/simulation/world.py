@@ -168,9 +168,13 @@ class World:
     def expect(self, invariant: str, name: str, items: Iterable[Item], content: object, route: str) -> None:
         """Check that a complete read included every item that the person is owed, unless a fault is in effect."""
         markers = markers_in(content)
-        for item in () if self.network.faults or is_disturbed() else items:
-            if item.marker not in markers and self.model.owes(name, item):
+        for item in items:
+            if item.marker not in markers and self.must_deliver(name, item):
                 raise Violation(invariant, f"{name} did not receive {describe(item)} through {route}")
+
+    def must_deliver(self, name: str, item: Item) -> bool:
+        """Return whether a read that has just ended must include an item. An earlier answer may be outdated."""
+        return not self.network.faults and not is_disturbed() and self.model.owes(name, item)
 
     # Updating the model
 
@@ -205,8 +209,9 @@ class World:
         is_outdated = watch_prediction()
         try:
             yield
-        except REFUSALS:
-            if is_allowed:
+        except REFUSALS as refusal:
+            is_unanswered = not isinstance(refusal, Refused | HttpRefusal)
+            if is_allowed or (is_unanswered and not self.network.faults and not is_disturbed()):
                 raise
         else:
             if is_allowed is False and not is_outdated():

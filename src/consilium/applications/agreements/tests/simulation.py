@@ -50,6 +50,8 @@ class Agreements(dict):
 class FundInsurer(Procedure, frozen=True):
     """West issues Danish kroner to the insurer North."""
 
+    is_preparation = True
+
     async def perform(self, world):
         bank = world.institution(ISSUER).session
         currency = await hooks.ISSUE.provider()(bank, CURRENCY, FUNDS)

@@ -10,7 +10,7 @@ from consilium.testkit.simulation.attempts import Attempt, Procedure, expect_sum
 from consilium.testkit.simulation.declarations import USED_ONCE, require
 from consilium.testkit.simulation.model import Fact, all_of, negate
 
-FREQUENCY = 0.1
+FREQUENCY = 0.15
 BUYER, SUPPLIER, ARBITER = "North", "South", "East"
 PARTIES = {"buyer": BUYER, "supplier": SUPPLIER, "arbiter": ARBITER}
 PRICE, REPORTED_UNITS, ACCEPTED_UNITS, AWARDED_UNITS = 20_00, 9, 4, 6

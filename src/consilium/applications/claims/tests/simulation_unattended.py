@@ -20,7 +20,7 @@ from consilium.testkit.simulation.declarations import (
 )
 from consilium.testkit.simulation.workplaces import SetUp, employ, employee, today
 
-FREQUENCY = 0.1
+FREQUENCY = 0.15
 PAYER, PROVIDER = "North", "South"
 CLERK, REVIEWER = employee(PROVIDER, "biller"), employee(PAYER, "assessor")
 CURRENCY, FUNDS, CLAIM_MAX = "NZD", 100_000_00, 200

@@ -81,6 +81,8 @@ def store_of(world):
 class Offer(Procedure, frozen=True):
     """West issues Norwegian kroner to East, and North offers a dataset for health research."""
 
+    is_preparation = True
+
     async def perform(self, world):
         orders, bank = world.state(Orders), world.institution(ISSUER).session
         orders.currency = (await hooks.ISSUE.provider()(bank, "NOK", FUNDS)).id
@@ -94,6 +96,7 @@ class Offer(Procedure, frozen=True):
 class AllowResearch(research.AllowResearch, frozen=True):
     """{patient} lets North use general records for research for {days} days ({name})."""
 
+    is_preparation = True
     opening = 1
 
 

@@ -21,6 +21,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.model import Disclosure, Fact, all_of, negate
 from consilium.testkit.simulation.workplaces import (
     FIRST_ITEM_CHANCE,
@@ -57,8 +58,14 @@ class Ward:
 
     key: ECKey | None = None
     patients: dict = field(default_factory=lambda: dict.fromkeys(SERIALS, ""))
+    assigned_ms: int = 0
     readings: dict = field(default_factory=dict)
     alerted_patients: set = field(default_factory=set)
+
+
+def clinic_time_ms(world):
+    """Return the time of the clinic's gateway, which also sets the devices' clocks."""
+    return world.model.now_ms() + simulated_loop().clock_errors_s.get(f"{CLINIC}'s gateway", 0) * 1_000
 
 
 def may_see(world, patient):
@@ -70,7 +77,7 @@ async def upload(world, resource):
     """Send an Observation as the hub's backend service."""
     clinic, key = world.institution(CLINIC), world.state(Ward).key
     claims = {"iss": HUB, "sub": HUB, "aud": f"{clinic.gateway_url}/smart/token", "jti": new_id().hex()}
-    claims["exp"] = world.model.now_ms() // 1_000 + 240
+    claims["exp"] = clinic_time_ms(world) // 1_000 + 240
     form = {
         "grant_type": "client_credentials",
         "scope": "__devices.submit",
@@ -177,7 +184,7 @@ class Assign(Action, frozen=True):
             "is_cleared": True,
         }
         (await nurse.post(f"{APP}/assignments", assignment)).accepted()
-        patients[self.serial] = self.patient
+        patients[self.serial], world.state(Ward).assigned_ms = self.patient, clinic_time_ms(world)
 
 
 class Measure(Action, frozen=True):
@@ -197,7 +204,8 @@ class Measure(Action, frozen=True):
         require(Open.has_run(world) and patient is not None and len(ward.readings) < READINGS_MAX)
         await world.network.pause(0.01)  # The reading is taken after the assignment.
         value = (HIGH_PULSE if self.level == "high" else NORMAL_PULSE) + len(ward.readings)
-        now_ms = world.model.now_ms()
+        now_ms = clinic_time_ms(world)
+        require(now_ms > ward.assigned_ms)  # A clock may have been set back.
         resource = {
             "resourceType": "Observation",
             "id": new_id().hex(),

@@ -79,6 +79,8 @@ def check_results(world, content, route):
 class HireDermatologist(Procedure, frozen=True):
     """North hires a licensed dermatologist."""
 
+    is_preparation = True
+
     async def perform(self, world):
         directory, wallet = world.state(Directory), Wallet.create("dermatologist", "practitioner")
         await records.enrol(world.institution(EMPLOYER).session, "practitioner", wallet)

@@ -244,10 +244,10 @@ class Read(Attempt, frozen=True):
         return self.may_read(world) or None
 
     async def perform(self, world, session):
-        link, may_read, time_ms = link_in(world), self.may_read(world), world.model.now_ms()
+        link, could_read, time_ms = link_in(world), self.may_read(world), world.model.now_ms()
         reader = world.network.session(world.institution(self.actor), link.admission.wallet, READER_ID)
         chart = await sdk.charts.read_chart(reader, world.nodes, "TREAT", world.identity(self.patient))
-        markers = markers_in(chart)
+        markers, may_read = markers_in(chart), could_read if could_read == self.may_read(world) else None
         for item in world.model.chart(self.patient):
             is_allowed = all_of(may_read, item.category == GENERAL, negate(item.erased.holds))
             if is_allowed is False and item.marker in markers:

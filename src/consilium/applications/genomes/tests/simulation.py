@@ -85,6 +85,8 @@ async def read_genome(world, reader, patient):
 class HireGeneticist(Procedure, frozen=True):
     """North hires Mendel, who reads genomes through htsget."""
 
+    is_preparation = True
+
     async def perform(self, world):
         await hire(world, GENETICIST, "North", "clinician", "genomes.reader")
 
@@ -180,7 +182,7 @@ class Read(Action, frozen=True):
 
 @invariant("end")
 async def every_reader_receives_exactly_the_permitted_genes(world):
-    for patient in [name for name, items in world.state(Genomes).items() if items]:
+    for patient in sorted(name for name, items in world.state(Genomes).items() if items):
         for reader in (patient, GENETICIST, *clinicians(world)):
             if world.model.is_active(reader) and world.person(reader).institution in world.members:
                 await read_genome(world, reader, patient)

@@ -12,7 +12,15 @@ from consilium.applications.prescription.tests.messages import of_type, order
 from consilium.formats import list_medications
 from consilium.testkit.simulation.actions.filing import RELEASE_S
 from consilium.testkit.simulation.actions.people import hospitals
-from consilium.testkit.simulation.declarations import Action, Skip, Violation, invariant, pick, require
+from consilium.testkit.simulation.declarations import (
+    NOTHING_LOST,
+    Action,
+    Skip,
+    Violation,
+    invariant,
+    pick,
+    require,
+)
 from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item
@@ -91,6 +99,12 @@ def may_read_all(world, prescriber, item):
     return world.model.owes(prescriber, item) and world.model.allows(prescriber, decision)
 
 
+def has_one_treatment(world, hospital, patient):
+    """Return whether no account that a hospital shows together with this one takes the same medicine."""
+    accounts = {world.person(patient).linked_account, *world.model.merged_with(patient, hospital)}
+    return accounts.isdisjoint(world.state(Treatments))
+
+
 async def compare_views(world, patient):
     treatment = require(world.state(Treatments).get(patient))
     require(treatment.is_recorded.holds and not world.network.faults)
@@ -103,8 +117,9 @@ async def compare_views(world, patient):
     ]
     listed = [line.resource for line in list_medications(resources, world.model.now_ms()) if line.is_current]
     views = [(patient, "the list", state_of(listed), treatment.state)]
-    for prescriber in (employee(hospital, "prescriber") for hospital in hospitals(world)):
-        if may_read_all(world, prescriber, treatment.item):
+    for hospital in hospitals(world):
+        prescriber = employee(hospital, "prescriber")
+        if may_read_all(world, prescriber, treatment.item) and has_one_treatment(world, hospital, patient):
             views += [(prescriber, *view) async for view in clinicians_views(world, prescriber, treatment)]
     require(not is_contended() and not world.network.faults)
     for reader, view, shown, expected in views:
@@ -209,6 +224,7 @@ class Decide(Action, frozen=True):
             and world.model.is_active(self.patient)
             and world.model.owes(prescriber, treatment.item)
         )
+        require(has_one_treatment(world, self.hospital, self.patient))
         require(treatment.state == "paused" or (treatment.state == "taken" and self.kind != "resume"))
         require(
             may_read_all(world, prescriber, treatment.item)
@@ -221,6 +237,7 @@ class Decide(Action, frozen=True):
         orders = (
             (await caller.get(f"/fhir/MedicationRequest?patient={patient_id}&_count=500")).accepted().json
         )
+        world.expect(NOTHING_LOST, prescriber, [treatment.item], orders, "a search for orders")
         order_ids = [
             request["id"]
             for request in of_type(orders, "MedicationRequest")

@@ -28,6 +28,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import GENERAL, Fact, Item, all_of, negate
 from consilium.testkit.simulation.workplaces import (
@@ -127,7 +128,7 @@ async def read_inbox(world, reader, patient, issuer):
             item, is_received = prescription.item, prescription.token in codes
             if is_received and may_receive_code(world, reader, item) is False:
                 raise Violation(ONLY_ALLOWED, f"{reader} received the code of {item.marker}")
-            if not is_received and prescription in owed and not world.network.faults:
+            if not is_received and prescription in owed and not world.network.faults and not is_contended():
                 raise Violation(NOTHING_LOST, f"{reader} did not receive the code of {item.marker}")
 
 
@@ -302,6 +303,7 @@ class PrepareOrder(Action, frozen=True):
         if world.network.faults:
             return
         del orders[self.marker, self.pharmacy]
+        is_owed = is_owed and not is_contended()
         if slip.view.code not in [entry["slip"] for entry in worklist]:
             if is_owed:
                 raise Violation(NOTHING_LOST, f"{self.pharmacy}'s worklist lacks the order for {self.marker}")

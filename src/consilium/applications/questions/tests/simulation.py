@@ -112,6 +112,7 @@ class OpenTable(Action, frozen=True):
 class AllowResearch(research.AllowResearch, frozen=True):
     """{patient} lets North use general records for research for {days} days ({name})."""
 
+    is_preparation = True
     opening = 2
 
 

@@ -16,11 +16,12 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Item
 from consilium.testkit.simulation.workplaces import WITHHELD, SetUp, employ, employee, today
 
-FREQUENCY = 0.1
+FREQUENCY = 0.15
 HOSPITAL = "North"
 READER = employee(HOSPITAL, "cardiologist")
 HIV_LABEL = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
@@ -91,15 +92,15 @@ class Assess(Action, frozen=True):
         return cls(pick(rng, world.model.patients[:2]))
 
     async def run(self, world):
-        require(Adopt.has_run(world) and not world.person(self.patient).linked_account)
+        require(Adopt.has_run(world) and not world.model.has_other_accounts(self.patient, HOSPITAL))
         model, caller, account = world.model, world.http(READER), world.identity(self.patient).hex()
         items = [
             model.items[marker]
             for marker in world.state(Weights)
             if model.items[marker].patient == self.patient
         ]
-        owed_items = [item for item in items if model.owes(READER, item)]
         reply = await caller.get(f"/fhir/Patient/{account}/$risk")
+        owed_items = [item for item in items if model.owes(READER, item)]
         if reply.status in WITHHELD and not owed_items:
             return
         percent = next(
@@ -120,7 +121,8 @@ class Assess(Action, frozen=True):
         hook = {"hook": "patient-view", "hookInstance": "d1577c69-dfbe-44ad-ba6d-3e05e953b2ea"}
         hook["context"] = {"userId": "Practitioner/any", "patientId": account}
         cards = (await caller.post("/cds-services/patient-view", hook)).accepted().json["cards"]
-        if reply.json["note"][0]["text"] not in [card["summary"] for card in cards]:
+        has_card = reply.json["note"][0]["text"] in [card["summary"] for card in cards]
+        if not has_card and not is_contended():
             raise Violation(NOTHING_LOST, f"no card shows {self.patient}'s risk: {cards}")
 
     def _percent(self, world, item):

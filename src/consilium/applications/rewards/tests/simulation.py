@@ -65,6 +65,8 @@ def programme_in(world):
 class Open(Procedure, frozen=True):
     """North opens a programme that pays three rewards for appointments at the hospitals."""
 
+    is_preparation = True
+
     async def perform(self, world):
         programme, fund, bank = world.state(Programme), world.institution(FUND), world.institution(ISSUER)
         programme.currency = (await hooks.ISSUE.provider()(bank.session, "SEK", REWARDS_MAX * REWARD)).id

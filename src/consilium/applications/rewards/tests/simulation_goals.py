@@ -24,7 +24,7 @@ from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Fact, Item
 from consilium.testkit.simulation.workplaces import WITHHELD, SetUp, employ, employee, today
 
-FREQUENCY = 0.1
+FREQUENCY = 0.15
 CLINIC, NAME, REWARD = "North", "Healthy habits", 5_00
 PRESCRIBER = employee(CLINIC, "internist")
 SUPPLY_DAYS = 90
@@ -64,7 +64,7 @@ def is_simple(world, patient):
     return (
         not world.network.faults
         and world.model.is_active(patient)
-        and not world.person(patient).linked_account
+        and not world.model.has_other_accounts(patient, CLINIC)
         and all(fill.stored.holds and fill.erased.holds is False for fill in fills)
     )
 
@@ -228,7 +228,11 @@ class Collect(Action, frozen=True):
         model, fills = world.model, fills_of(world, self.patient)
         month_end = goals.previous_month_end(model.now_ms())
         outcome = next((result.outcome for result in results if result.month == f"{month_end:%Y-%m}"), None)
-        if outcome == "met" and len(fills) < 2 and not world.person(self.patient).linked_account:
+        if (
+            outcome == "met"
+            and len(fills) < 2
+            and not (model.merges or world.person(self.patient).linked_account)
+        ):
             raise Violation(ONLY_ALLOWED, f"{self.patient} met the goal without two dispenses")
         fill_days = [world.state(Programme).fill_days[fill.marker] for fill in fills]
         covered, treatment_days = covered_days(fill_days, month_end)

@@ -72,6 +72,8 @@ async def sign_current_form(world, session, key):
 class Begin(Procedure, frozen=True):
     """West begins a blinded trial at North. East approves it, and South draws the allocation list."""
 
+    is_preparation = True
+
     async def perform(self, world):
         sponsor, committee, statistician = (
             world.institution(name).session for name in (SPONSOR, COMMITTEE, STATISTICIAN)

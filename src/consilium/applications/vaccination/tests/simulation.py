@@ -125,6 +125,7 @@ class Record(Action, frozen=True):
     async def run(self, world):
         require(Open.has_run(world) and world.model.is_active(self.patient))
         hospital, doses = world.institution(self.patient).name, world.state(Doses)
+        require(hospital in HOSPITALS)
         vaccinator = employee(hospital, "vaccinator")
         in_register = staff_rule(world, self.patient, [vaccinator])
 

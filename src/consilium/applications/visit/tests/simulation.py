@@ -210,7 +210,7 @@ class Attend(_OnVisit, frozen=True):
     weight = 2
 
     async def perform(self, world, visit, patient):
-        require(not world.network.faults and not world.next_fault)
+        require(not world.network.faults)
         await world.network.jump((visit.start_ms - world.model.now_ms()) / 1_000)
         clinic, visit_id = world.institution(CLINIC).session, visit.token.visit
         session_key = derive_session_key(world.wallets[DOCTOR], clinic.chain_id, visit.offer.id)

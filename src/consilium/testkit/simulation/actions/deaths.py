@@ -11,7 +11,7 @@ from consilium.client.operations.records import contributions, records
 from consilium.contracts.kernel import classes
 from consilium.testkit.simulation.actions.charts import read_at_gateway, read_with_key
 from consilium.testkit.simulation.actions.consents import ALL, categories_in
-from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers
+from consilium.testkit.simulation.actions.people import DAY_MS, ISSUER, chart_readers
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.model import GENERAL, Provision
 from consilium.testkit.simulation.world import World
@@ -130,7 +130,7 @@ class ActAfterDeath(Action, frozen=True):
             if entry.patient == self.patient:
                 await read_with_key(world, entry.grantee, self.patient)
         # Nobody at this member reads charts, so the consent would change nothing in the model.
-        grantee = world.network.members[-1].identity
+        grantee = world.identity(ISSUER)
         is_allowed = None if world.network.is_on_old_protocol else False
         with world.attempt(is_allowed, "a consent from a dead patient's key"):
             await consent.grant(session, grantee, ["TREAT"], not_after_ms=session.clock_ms + DAY_MS)

@@ -84,6 +84,7 @@ def _may_be_erased(items: Iterable[Item]) -> None:
 class BackUp(operations.BackUp, frozen=True):
     """{member} takes a backup."""
 
+    is_preparation = True
     weight = 0.7
 
 

@@ -12,7 +12,7 @@ from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Item
 from consilium.testkit.simulation.world import World
 
-FREQUENCY: Final = 0.1
+FREQUENCY: Final = 0.15
 LABELS: Final = {GENERAL: "N", "restricted": "R"}
 
 
@@ -44,8 +44,8 @@ class UploadFile(Action, frozen=True):
             "X-Security-Context": f"Patient/{world.identity(self.patient).hex()}",
             "X-Security-Label": LABELS[self.category],
         }
-        with world.attempt(patient.erased.holds is False or None, "an upload"), world.changing(item.stored):
-            reply = (
-                await caller.post("/fhir/Binary", self.marker.encode().ljust(self.size), headers)
-            ).accepted()
-        await caller.get(reply.headers["Location"])
+        content = self.marker.encode().ljust(self.size)
+        with world.attempt(patient.erased.holds is False or None, "an upload"):
+            with world.changing(item.stored):
+                reply = (await caller.post("/fhir/Binary", content, headers)).accepted()
+            await caller.get(reply.headers["Location"])

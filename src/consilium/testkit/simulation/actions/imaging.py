@@ -87,12 +87,11 @@ class RetrieveStudy(Action, frozen=True):
         uid, files = require(world.state(Studies).get(self.marker))
         item = world.model.items[self.marker]
         path = f"/dicomweb/studies/{uid}?PatientID={world.identity(item.patient).hex()}"
-        is_owed = world.model.owes(self.reader, item)
-        with world.attempt(is_owed or None, "a retrieval"):
+        with world.attempt(world.model.owes(self.reader, item) or None, "a retrieval"):
             reply = await world.http(self.reader).get(path, AS_STORED)
             if reply.status not in WITHHELD:
                 reply.accepted()
-            if is_owed and not world.network.faults and any(reply.body.count(file) != 1 for file in files):
+            if world.must_deliver(self.reader, item) and any(reply.body.count(file) != 1 for file in files):
                 raise Violation(
                     NOTHING_LOST, f"{self.reader} did not receive each image of {self.marker} once"
                 )

@@ -113,6 +113,7 @@ def _followed(world: World) -> list[tuple[str, str]]:
 class Hire(people.Hire, frozen=True):
     """{employer} hires the clinician {name}."""
 
+    is_preparation = True
     weight = 0
 
 
@@ -147,6 +148,8 @@ class BlockFollower(blocks.Block, frozen=True):
 
 class BackUp(operations.BackUp, frozen=True):
     """{member} takes a backup."""
+
+    is_preparation = True
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:

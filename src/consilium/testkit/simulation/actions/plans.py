@@ -193,7 +193,8 @@ class Follow(Action, frozen=True):
             NOTHING_LOST, self.reader, patients_plans, reply.body, f"{reply.route} ({reply.text[:200]})"
         )
         for plan in () if reply.status in WITHHELD else reply.accepted().json["plans"]:
-            if world.model.items[plan["title"]].patient == self.patient:
+            is_own_plan = plan["title"] in world.state(Plans)  # Other groups write plans too.
+            if is_own_plan and world.model.items[plan["title"]].patient == self.patient:
                 _check_progress(world, self.reader, self.patient, plan)
         reply = await caller.get(f"{ROOT}/worklist")
         own_plans = [plan for plan in plans if plan.author == caller.institution.name]
@@ -237,8 +238,7 @@ class Remind(Action, frozen=True):
         has_reminder = any(b"Shingles vaccine" in bytes(record.payload) for record in chart)
         is_shared = model.covers(model.consents.values(), self.patient, hospital)
         has_limits = (
-            world.person(self.patient).linked_account
-            or model.merged_with(self.patient, hospital)
+            model.has_other_accounts(self.patient, hospital)
             or model.blocks
             or "erased records" in model.states_of(self.patient)
         )

@@ -17,7 +17,7 @@ from consilium.testkit.simulation.facts import kept_current
 from consilium.testkit.simulation.model import Answer, Fact, Provision, all_of, any_of, negate
 from consilium.testkit.simulation.world import World
 
-FREQUENCY: Final = 0.1
+FREQUENCY: Final = 0.15
 RESEARCHER: Final = "North"
 """The hospital that uses its patients' data for research."""
 

@@ -36,6 +36,7 @@ class Retain(Action, frozen=True):
 class BackUp(operations.BackUp, frozen=True):
     """{member} takes a backup."""
 
+    is_preparation = True
     weight = 2
 
 

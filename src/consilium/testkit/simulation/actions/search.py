@@ -9,6 +9,7 @@ from consilium.testkit.simulation.actions.charts import WITHHELD
 from consilium.testkit.simulation.actions.inputs import Registrations, _register_number
 from consilium.testkit.simulation.actions.people import chart_readers, hospitals
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Action, Violation, pick, require
+from consilium.testkit.simulation.facts import is_disturbed
 from consilium.testkit.simulation.model import Answer, Disclosure, Fact, all_of, any_of, negate
 from consilium.testkit.simulation.world import World
 
@@ -65,8 +66,7 @@ class Search(Action, frozen=True):
             "record number": patient.name,
             "ledger id": world.identity(self.patient).hex(),
         }
-        is_owed = may_find(world, self.reader, self.patient) or None
-        with world.attempt(is_owed, "a search"):
+        with world.attempt(may_find(world, self.reader, self.patient) or None, "a search"):
             reply = await caller.post("/staff/patients/_search", {"text": texts[self.term]})
             if reply.status not in WITHHELD:
                 reply.accepted()
@@ -76,5 +76,6 @@ class Search(Action, frozen=True):
                     raise Violation(ONLY_ALLOWED, f"{self.reader} found {name}")
                 model.disclosures.append(Disclosure(self.reader, name, model.now_ms(), reply.route))
             accounts = {self.patient, *model.merged_with(self.patient, world.person(self.reader).institution)}
-            if is_owed and accounts.isdisjoint(found) and not world.network.faults:
+            is_owed = may_find(world, self.reader, self.patient) and not world.network.faults
+            if is_owed and accounts.isdisjoint(found) and not is_disturbed():
                 raise Violation(DRAINED, f"{self.reader} did not find {self.patient}: {reply.text[:300]}")

@@ -24,6 +24,7 @@ REPORT_S: Final = 10
 class BeginOnOldProtocol(Action, frozen=True):
     """The network was founded on an earlier protocol version."""
 
+    is_preparation = True
     weight = 0
     opening = 1
     founding_protocol = POWERS_VERSION_MIN - 1
