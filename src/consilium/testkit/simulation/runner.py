@@ -40,7 +40,7 @@ from consilium.testkit.simulation.logs import Logs
 from consilium.testkit.simulation.loop import BEGINS_S, SimulatedLoop, simulated_loop
 from consilium.testkit.simulation.network import NEWEST_PROTOCOL, Network
 from consilium.testkit.simulation.replacements import replaced
-from consilium.testkit.simulation.world import REFUSALS, World
+from consilium.testkit.simulation.world import REFUSALS, UNANSWERED, World
 
 STEPS: Final = 200
 PATIENCE_S: Final = 3
@@ -251,7 +251,7 @@ class _Run:
             return " The gateway withholds the result."
         except REFUSALS as refusal:
             has_fault = faults or world.network.faults or is_disturbed()
-            has_lost_race = is_contended() and not isinstance(refusal, TimeoutError | aiohttp.ClientError)
+            has_lost_race = is_contended() and not isinstance(refusal, UNANSWERED)
             if not action.is_interruptible or not (has_fault or has_lost_race):
                 raise
             self.outcome.refusals += 1

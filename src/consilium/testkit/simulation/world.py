@@ -25,8 +25,9 @@ from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Disclosure, Fact, Item, Model, Person
 from consilium.testkit.simulation.network import Institution, Network
 
-REFUSALS: Final = (Refused, HttpRefusal, aiohttp.ClientError, ConnectionError, TimeoutError)
-"""The errors that a client may get while a fault is in effect."""
+UNANSWERED: Final = (aiohttp.ClientError, TimeoutError)
+REFUSALS: Final = (Refused, HttpRefusal, ConnectionError, *UNANSWERED)
+"""The errors that a client may get while a fault is in effect. Only a fault explains a missing answer."""
 DRAIN_POLL: Final = Retry(first_s=0.02, max_s=0.5, within_s=120.0)
 
 supplied_markers: ContextVar[frozenset[str]] = ContextVar("supplied markers", default=frozenset())
@@ -210,8 +211,8 @@ class World:
         try:
             yield
         except REFUSALS as refusal:
-            is_unanswered = not isinstance(refusal, Refused | HttpRefusal)
-            if is_allowed or (is_unanswered and not self.network.faults and not is_disturbed()):
+            has_fault = self.network.faults or is_disturbed()
+            if is_allowed or (isinstance(refusal, UNANSWERED) and not has_fault):
                 raise
         else:
             if is_allowed is False and not is_outdated():
