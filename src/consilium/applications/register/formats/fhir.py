@@ -55,6 +55,8 @@ R5_ONLY_ELEMENTS: Final = frozenset(
 OVERALL_STUDY: Final = "overall-study"
 """The progress status that gives the whole study's period instead of a state."""
 SPONSORS: Final = ("lead-sponsor", "sponsor")
+INVESTIGATORS: Final = ("sponsor-investigator", "primary-investigator", "sub-investigator", "study-chair")
+PERSON_TYPES: Final = frozenset({"Patient", "Person", "Practitioner", "PractitionerRole", "RelatedPerson"})
 OUTCOMES: Final = {
     "primary": "primaryOutcomes",
     "secondary": "secondaryOutcomes",
@@ -204,26 +206,37 @@ class _Study:
         }
 
     def _sponsor(self) -> str:
-        """Return the sponsor's name, from an organisation reference in R4 or the associated parties in R5."""
+        """Return the sponsor's name, from `sponsor` in R4 or the associated parties in R5, unless it is a person's."""
         parties_by_role = {_code(party["role"]): party for party in self._study["associatedParty"]}
-        for role in SPONSORS:
-            if role in parties_by_role:
-                if self._is_person(parties_by_role[role]["party"]):
-                    strict.use(parties_by_role[role].value)
-                    return registration.ANONYMOUS_SPONSOR
-                return _text(parties_by_role[role]["name"]) or self._referenced_name(
-                    parties_by_role[role]["party"]
-                )
-        return self._referenced_name(self._study["sponsor"])
+        party = next((parties_by_role[role] for role in SPONSORS if role in parties_by_role), None)
+        reference = self._study["sponsor"] if party is None else party["party"]
+        if not self._is_person(reference):
+            sponsor_name = self._referenced_name(reference) if party is None else self._party_name(party)
+            if registration.bare_name(sponsor_name) not in self._investigator_names():
+                return sponsor_name
+        strict.use(reference.value if party is None else party.value)
+        return registration.ANONYMOUS_SPONSOR
+
+    def _investigator_names(self) -> set[str]:
+        """Return the investigators' normalised names, which reveal a sponsor who is a person but has no type."""
+        names = [self._study["principalInvestigator"]["display"].text()]
+        for party in self._study["associatedParty"]:
+            if _code(party["role"]) in INVESTIGATORS:
+                names += [party["name"].text(), party["party"]["display"].text()]
+        return set(map(registration.bare_name, names)) - {""}
 
     def _is_person(self, reference: Member) -> bool:
+        """Return whether a reference's target, type or URL is a person's. The URL may have a version or a query."""
         referenced_resource = self._document.follow(reference.value, self._resource)
         resource_types = (
-            reference["type"].text(),
-            *reference["reference"].text().split("/")[-2:-1],
+            reference["type"].text().rpartition("/")[2],
+            *reference["reference"].text().partition("?")[0].split("/"),
             referenced_resource and referenced_resource.kind,
         )
-        return any(resource_type in ("Practitioner", "PractitionerRole") for resource_type in resource_types)
+        return any(resource_type in PERSON_TYPES for resource_type in resource_types)
+
+    def _party_name(self, party: Member) -> str:
+        return _text(party["name"]) or self._referenced_name(party["party"])
 
     def _referenced_name(self, reference: Member) -> str:
         referenced_resource = self._follow(reference)

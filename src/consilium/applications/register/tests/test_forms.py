@@ -74,6 +74,10 @@ def one(*files: Any) -> Registration:
     return found
 
 
+def sponsor_name(resource: dict[str, Any]) -> str:
+    return one(resource).protocol_section.sponsor_collaborators_module.lead_sponsor.name
+
+
 def refusal(*files: Any) -> str:
     with pytest.raises(Refused) as caught:
         one(*files)
@@ -97,6 +101,35 @@ def test_the_name_of_an_individual_sponsor_is_removed(name: str) -> None:
     sponsor: dict[str, Any] = {"sponsorCollaboratorsModule": {"leadSponsor": {"name": name}}}
     found = one(study(**PEOPLE, **sponsor))
     assert found.protocol_section.sponsor_collaborators_module.lead_sponsor.name == "A person"
+
+
+@pytest.mark.parametrize(
+    "reference",
+    [
+        {"reference": "Practitioner/7"},
+        {"reference": "https://ward.example/fhir/PractitionerRole/7/_history/2"},
+        {"reference": "Practitioner?identifier=urn:staff|7"},
+        {"reference": "Patient/7"},
+        {"reference": "#sponsor"},
+        {"type": "http://hl7.org/fhir/StructureDefinition/RelatedPerson"},
+    ],
+)
+def test_a_fhir_sponsor_who_is_a_person_is_not_named_in_r4_or_r5(reference: dict[str, str]) -> None:
+    sponsor = {**reference, "display": "Otto Quitte"}
+    resource = {**R4, "contained": [{"resourceType": "Practitioner", "id": "sponsor"}]}
+    parties = [{"role": {"text": "Lead sponsor"}, "party": sponsor}]
+    for elements in ({"sponsor": sponsor}, {"associatedParty": parties}):
+        assert sponsor_name({**resource, **elements}) == "A person"
+
+
+def test_a_fhir_sponsor_with_an_investigators_name_is_not_named() -> None:
+    parties = [
+        {"role": {"text": role}, "name": "Otto Quitte"} for role in ("Sponsor", "Sponsor investigator")
+    ]
+    assert sponsor_name({**R4, "associatedParty": parties}) == "A person"
+    assert sponsor_name({**R4, "sponsor": {"display": "Ada Mispel, MD"}}) == "A person"
+    hospital = {"reference": "Organization/7", "display": "North Hospital"}
+    assert sponsor_name({**R4, "sponsor": hospital}) == "North Hospital"
 
 
 def test_legacy_xml_is_read_without_personal_names() -> None:
