@@ -175,6 +175,7 @@ async def offer(
             raise BAD_OFFER(
                 f"an offer with a patients' share can last at most {SHARED_OFFER_MS_MAX // DAY_MS} days"
             )
+        await _warn_if_unreachable(session)
         await hooks.START_PROGRAMME.provider()(session, PROGRAMME, until_ms + PAYOUT_MS)
     body = contract.Offer(
         offer=offer_id,
@@ -462,6 +463,8 @@ async def deliver(
     ciphertext = delivery.encrypt_table(table, (await session.identity_of(order_state.buyer)).encryption_key)
     body = contract.Deliver(identifier, len(patients) - len(excluded_patients), delivery.content_of(table))
     await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
+    if order_state.offer.share:
+        await _warn_if_unreachable(session)
     disclosure = Disclosure("datasets", identifier, order_state.buyer, research.RESEARCH)
     delivered_patients = [patient for patient in patients if patient not in excluded_patients]
     await research.record_use(session, disclosure, delivered_patients)
@@ -536,6 +539,8 @@ async def collect(session: Session, store: LazyStore, identifier: bytes) -> int:
 
     order_state = await look_order(session, identifier)
     operations = await _collection_steps(session, identifier, order_state)
+    if order_state.offer.share:
+        await _warn_if_unreachable(session)
     # Record the collection first, so that the patients are paid even if the transaction's response is lost.
     record_collection = partial(mark_collected, order_id=identifier, time_ms=await session.tip_ms())
     if order_state.offer.share and not await store.run(record_collection, write=True):
@@ -726,6 +731,12 @@ async def _collect(session: Session, escrow_id: bytes, programme_id: bytes | Non
     """Collect escrowed money. The preceding operation in the transaction creates the attestation that releases it."""
     if not await hooks.COLLECT.provider()(session, escrow_id, is_seen=False, programme=programme_id):
         raise contract.NOT_PAID("the order has expired and its money is no longer in escrow")
+
+
+async def _warn_if_unreachable(session: Session) -> None:
+    from consilium.applications.datasets.client import paying  # This module loads the database library.
+
+    await paying.warn_if_unreachable(session)
 
 
 async def _refund(session: Session, order_id: bytes) -> int:

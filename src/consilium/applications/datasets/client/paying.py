@@ -15,14 +15,19 @@ from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.contract import Ordered
 from consilium.applications.datasets.database import store as tables
 from consilium.applications.datasets.model.payouts import Payment, decoys_needed
-from consilium.client import Session, erased_patients, in_parts, new_id, research
+from consilium.client import PatientChannel, Session, erased_patients, in_parts, new_id, research
 from consilium.contracts.api import DAY_MS
-from consilium.formats import secret_codes
+from consilium.formats import secret_codes, strict
+from consilium.ledger.api import Refused
 
 WAIT_MS: Final = 30 * DAY_MS
 """How long a payout of the patients' revenue share waits for orders about other offers or diseases, so that a voucher
 does not identify a study.
 """
+UNREACHABLE_WARNING: Final = (
+    "Patients cannot fetch vouchers from this institution while it runs no validator. Collect its orders with "
+    "`consilium datasets earn --vouchers FILE`, and hand out the codes."
+)
 
 
 class Terms(NamedTuple):
@@ -31,6 +36,19 @@ class Terms(NamedTuple):
     programme: bytes
     lifetime_ms: int
     batch_max: int
+
+
+async def warn_if_unreachable(session: Session) -> None:
+    """Warn a provider whose patients cannot fetch their vouchers.
+
+    This is not an error, because the provider can hand out codes instead, or start a validator later.
+    """
+    try:
+        await PatientChannel.open(session, "datasets", session.identity)
+    except Refused as refusal:
+        if refusal.code != "institutions.unreached":
+            raise
+        strict.note(UNREACHABLE_WARNING)
 
 
 async def pay(session: Session, store: LazyStore, payout_settings: Terms, is_urgent: bool) -> list[Payment]:
@@ -54,6 +72,8 @@ async def pay(session: Session, store: LazyStore, payout_settings: Terms, is_urg
             closed_order_ids.append(sale.order)
     if closed_order_ids:
         await store.run(partial(tables.forget, order_ids=closed_order_ids), write=True)
+    if orders_by_currency:
+        await warn_if_unreachable(session)
     for currency, orders in orders_by_currency.items():
         payees = await _payees(session, store, orders, may_add_decoys=currency in overdue_currencies)
         if payees and (

@@ -20,9 +20,13 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     With `vouch_for_researchers`, the institution attests its own researchers without a visa. This applies only to
     offers that name it as a checker and require no visa, and it attests no approval of any kind.
+
+    With `collect_orders`, the hourly payout first collects every order that is due. This is off by default, because
+    `datasets earn --vouchers` cannot issue codes for an order that is already collected.
     """
 
     vouch_for_researchers: bool = False
+    collect_orders: bool = False
 
 
 class NewOffer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -17,7 +17,8 @@ from consilium.applications.datasets.model.payouts import SCHEMA_MODULE
 from consilium.applications.datasets.routes import bodies
 from consilium.client import in_parts
 from consilium.contracts.api import DAY_MS, ID_BYTES
-from consilium.formats import csv_reader, csv_writer
+from consilium.formats import csv_reader, csv_writer, strict
+from consilium.ledger.api import Refused
 
 
 async def list_offers(context: Context, _request: Request) -> list[bodies.Offer]:
@@ -105,8 +106,31 @@ async def collect(context: Context, request: Request) -> bodies.Order:
 
 
 async def pay_patients(context: JobContext) -> None:
-    """Make the payouts that are due."""
+    """Make the payouts that are due, after collecting the due orders if the settings ask for it."""
+    if context.settings.collect_orders:
+        await _collect_due_orders(context)
     await client.pay(context.session, _store(context))
+
+
+async def _collect_due_orders(context: JobContext) -> None:
+    """Collect each order that the contract allows. An order that fails does not delay the others."""
+    from consilium.applications.datasets.database.store import sales
+
+    session, store = context.session, _store(context)
+    # The ledger lists only the orders of current offers, and the store only those with a patients' share.
+    order_ids = {sale.order for sale in await store.run(sales)}
+    order_ids.update(
+        order_entry.id
+        for order_entry in await client.orders(session)
+        if order_entry.thing.owner == session.identity
+        and order_entry.thing.state in ("accepted", "delivered")
+    )
+    for order_id in sorted(order_ids):
+        try:
+            await client.collect(session, store, order_id)
+        except Refused as refusal:
+            if refusal.code != "datasets.not_possible":  # The order is not due, or is already collected.
+                strict.note(f"The order {order_id.hex()} was not collected: {refusal.words}")
 
 
 def _store(context: JobContext) -> LazyStore:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,8 +21,10 @@ from consilium.applications.datasets.model.payouts import SCHEMA_MODULE, Earning
 from consilium.applications.datasets.routes import bodies, declaration, handlers
 from consilium.applications.datasets.tests.market import OFFERED, Market, market
 from consilium.applications.datasets.workflows import calls
+from consilium.client.custody import institutions
 from consilium.client.session import Session
 from consilium.contracts.kernel.earning import programme_of
+from consilium.formats import strict
 from consilium.testkit.memory.network import code_of
 
 
@@ -128,6 +130,56 @@ async def test_collecting_an_order_is_idempotent_and_the_hourly_job_pays_its_pat
             await job.run(context)
             assert amounts(town, store) == [[100_00]] * 4
         assert await town.has(programme_of(town.hospital.identity, client.PROGRAMME)) == 0
+
+
+@pytest.mark.parametrize("collect_orders", [False, True])
+async def test_the_hourly_job_collects_due_orders_only_if_the_settings_ask_for_it(
+    store: LazyStore, tmp_path: Path, collect_orders: bool
+) -> None:
+    async with market(4) as town:
+        location, settings = (
+            StoreLocation(tmp_path / "datasets"),
+            bodies.Settings(collect_orders=collect_orders),
+        )
+        context: Any = SimpleNamespace(session=town.hospital, database=location, settings=settings)
+        await sell(town, store, town.people[:2], "MONDO:0005105", 1000)
+        await sell(town, store, town.people[2:], "MONDO:0005015", 1000)
+        unrecorded_id = await sell(town, None, town.people[:2], "MONDO:0005015", 1000)
+        unanswered = await town.order(await town.offer())
+        await client.deliver(town.hospital, unanswered.id, town.rows(), store=store)
+        with strict.collect() as notes:
+            await handlers.pay_patients(context)
+        assert await town.has(town.hospital) == (1_600_00 if collect_orders else 0)
+        assert amounts(town, store) == [[100_00] if collect_orders else []] * 4
+        assert [unrecorded_id.hex() in line for line in notes.lines] == ([True] if collect_orders else [])
+
+
+@pytest.mark.parametrize("has_validator", [False, True])
+async def test_each_step_of_a_sale_warns_a_provider_that_patients_cannot_reach(
+    store: LazyStore, monkeypatch: pytest.MonkeyPatch, has_validator: bool
+) -> None:
+    discover = institutions.discover
+
+    async def without_the_hospital(*arguments: Any) -> dict[bytes, Any]:
+        nodes = await discover(*arguments)
+        return {member: node for member, node in nodes.items() if member != town.hospital.identity}
+
+    async def check_warning(step: Awaitable[Any]) -> Any:
+        with strict.collect() as notes:
+            result = await step
+        assert (paying.UNREACHABLE_WARNING in notes.lines) != has_validator
+        return result
+
+    async with market(3) as town:
+        if not has_validator:
+            monkeypatch.setattr(institutions, "discover", without_the_hospital)
+            fetch = client.earnings(town.people[0], town.hospital.identity)
+            assert await code_of(fetch) == "institutions.unreached"
+        order = await town.order(await check_warning(town.offer()))
+        parcel = await check_warning(client.deliver(town.hospital, order.id, town.rows(), store=store))
+        await client.accept(town.university, order.id, parcel.sealed)
+        await check_warning(client.collect(town.hospital, store, order.id))
+        assert len(await check_warning(client.pay(town.hospital, store, now=True))) == 3
 
 
 async def test_a_short_lived_offer_does_not_shorten_the_payout_programme() -> None:
