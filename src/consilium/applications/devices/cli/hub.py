@@ -36,9 +36,10 @@ from consilium.applications.devices import client
 from consilium.applications.devices.cli import output
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, open_database
 from consilium.applications.devices.database import assignments
-from consilium.applications.devices.database.pruning import KEPT_MS, KEPT_MS_MIN
+from consilium.applications.devices.database.pruning import KEPT_MS_MIN
 from consilium.applications.devices.workflows import file_import, listener, proofs
 from consilium.applications.devices.workflows.hub import Gateway, TickResult, is_network_outage
+from consilium.applications.devices.workflows.retention import command_retention_ms
 from consilium.client import Session, Wallet, free_path, read_given, save, write_new
 from consilium.formats import strict
 from consilium.ledger.api import Refused
@@ -82,14 +83,14 @@ async def gateway(
     ] = None,
     device: Annotated[str, option("--device DEVICE", "The device that produced a table or an export.")] = "",
     keep: Annotated[
-        int,
+        int | None,
         option(
             "--keep TIME",
             "How long to retain readings: at least 35d, and longer than your devices retain them.",
             parser=duration,
-            show_default="400d",
+            show_default="the institution's `readings_days`, or else 400d, or no limit if it uses the HTTP API",
         ),
-    ] = KEPT_MS,
+    ] = None,
     *,
     dates: Annotated[
         DateOrder | None,
@@ -107,11 +108,12 @@ async def gateway(
     count once. You can stop and restart the gateway at any time.
     """
     day_first = None if dates is None else dates is DateOrder.DAY_FIRST
-    if keep < KEPT_MS_MIN:
+    if keep is not None and keep < KEPT_MS_MIN:
         raise Refused("cli.bad_value", "--keep must be at least 35d")
     async with open_database(session, chosen, book) as opened_db, AsyncExitStack() as stack:
+        retention = partial(command_retention_ms, opened_db.store, keep)
         device_gateway = Gateway(
-            session, opened_db.store, opened_db.owner, _recorder(session, chosen), retention_ms=keep
+            session, opened_db.store, opened_db.owner, _recorder(session, chosen), retention=retention
         )
         await device_gateway.begin()
         tally, line_errors = listener.Tally(), []

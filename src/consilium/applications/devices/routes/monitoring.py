@@ -3,30 +3,17 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated, Final, NamedTuple
-
-import msgspec
+from typing import Any, Final, NamedTuple
 
 from consilium.appkit import JobContext
 from consilium.applications.devices.database import http_use, minutes
-from consilium.applications.devices.database.pruning import KEPT_MS_MIN
 from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.workflows.hub import Gateway
+from consilium.applications.devices.workflows.retention import Settings as Settings
 from consilium.applications.devices.workflows.zones import local_time_zone
-from consilium.contracts.api import DAY_MS
 
 CHECK_INTERVAL_S: Final = 2.0
 """How soon a new alert is submitted to the ledger."""
-
-
-class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The table `[devices]` of `applications.toml`.
-
-    `readings_days` is how long readings are retained. By default this gateway deletes none, because a separate device
-    gateway may run with a longer `--keep`.
-    """
-
-    readings_days: Annotated[int, msgspec.Meta(ge=KEPT_MS_MIN // DAY_MS, le=36_500)] | None = None
 
 
 class Monitoring(NamedTuple):
@@ -53,6 +40,12 @@ async def open_store(context: JobContext) -> tuple[DeviceDatabase, Owner]:
     return database, await database.owner(context.session.identity, local_time_zone())
 
 
+async def _retention_ms(state: dict[str, Any]) -> int | None:
+    """Return the retention period from the settings that `work` last received."""
+    settings: Settings = state.get("settings", Settings())
+    return settings.retention_ms
+
+
 async def start_monitoring(context: JobContext) -> Monitoring:
     """Return the device gateway, starting it on first use.
 
@@ -60,10 +53,7 @@ async def start_monitoring(context: JobContext) -> Monitoring:
     """
     if "monitoring" not in context.state:
         session, (database, owner) = context.session, await open_store(context)
-        retention_days = context.settings.readings_days
-        gateway = Gateway(
-            session, database, owner, session, retention_ms=retention_days and retention_days * DAY_MS
-        )
+        gateway = Gateway(session, database, owner, session, retention=partial(_retention_ms, context.state))
         if not await database.ask(partial(minutes.has_begun, gateway_id=session.identity)):
             await gateway.begin()
         await database.change(http_use.mark_used)
@@ -85,7 +75,7 @@ async def work(context: JobContext) -> None:
             await start_monitoring(context)
         ).gateway.begin()  # The ledger shows the minutes since the last run as missing.
         state["minute"] = 0
-    gateway = (await start_monitoring(context)).gateway
+    gateway, state["settings"] = (await start_monitoring(context)).gateway, context.settings
     if (minute := gateway.minute) != state["minute"] or await gateway.has_pending_alerts():
         await gateway.tick()
         state["minute"] = minute

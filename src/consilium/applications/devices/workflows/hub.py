@@ -12,7 +12,7 @@ the ledger has it, so an outage or a crash neither loses nor duplicates anything
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import tzinfo
 from functools import partial
@@ -27,7 +27,7 @@ from consilium.applications.devices.database.erased_accounts import (
     mark_erased,
     unmarked_patients,
 )
-from consilium.applications.devices.database.pruning import KEPT_MS, prune
+from consilium.applications.devices.database.pruning import prune
 from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.errors import CLOCK_BEHIND
 from consilium.applications.devices.model.acceptance import Outcome
@@ -61,8 +61,9 @@ class TickResult(NamedTuple):
 class Gateway:
     """A running device gateway that signs with `session`.
 
-    `recorder` writes daily records for the institution, or is None if they are written elsewhere. Received data is
-    retained for `retention_ms`, or is not deleted by this gateway if that is None.
+    `recorder` writes daily records for the institution, or is None if they are written elsewhere. `retention` returns
+    the retention period in milliseconds. It is called before each deletion, because the institution can change the
+    period while the gateway runs. The gateway deletes nothing if `retention` is None or returns None.
     """
 
     def __init__(
@@ -72,13 +73,13 @@ class Gateway:
         owner: Owner,
         recorder: Session | None = None,
         *,
-        retention_ms: int | None = KEPT_MS,
+        retention: Callable[[], Awaitable[int | None]] | None = None,
     ) -> None:
         self._session = session
         self._database = database
         self._owner = owner
         self._recorder = recorder
-        self._retention_ms = retention_ms
+        self._retention = retention
         self._silence_check_minute = 0
         self._offline_until_ms = 0
 
@@ -162,8 +163,8 @@ class Gateway:
             daily_records: Sequence[DailyRecordResult] = ()
             if self._recorder is not None:
                 daily_records = await record_due(self._recorder, self._database, self._owner, now_ms)
-            if self._retention_ms is not None:
-                await self._database.change(partial(prune, now_ms=now_ms, retention_ms=self._retention_ms))
+            if self._retention is not None and (retention_ms := await self._retention()) is not None:
+                await self._database.change(partial(prune, now_ms=now_ms, retention_ms=retention_ms))
         return TickResult(root_count, alert_count, daily_records)
 
     async def anchor(self, minute: int) -> int:
