@@ -14,11 +14,11 @@ from random import Random
 from typing import Final, Self
 
 from consilium.testkit.simulation.actions.inputs import (
-    _identifier,
-    _message,
-    _register_number,
-    _send_message,
+    hl7_message,
     next_second,
+    register_number,
+    send_message,
+    stable_id,
 )
 from consilium.testkit.simulation.actions.people import clinicians, hire
 from consilium.testkit.simulation.declarations import (
@@ -47,16 +47,14 @@ class _WardAction(Action, frozen=True):
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        return cls(
-            pick(rng, clinicians(world)), pick(rng, world.model.patients), _identifier(new_marker(rng))
-        )
+        return cls(pick(rng, clinicians(world)), pick(rng, world.model.patients), stable_id(new_marker(rng)))
 
     async def prepare(self, world: World) -> Institution:
         """Skip the action unless it can run, and return the hospital, which knows the patient's record number."""
         require(not world.network.faults and self.clinician in clinicians(world))
         require(world.model.is_active(self.patient))
         institution = world.institution(self.clinician)
-        await world.once(_register_number, institution.name, self.patient)
+        await world.once(register_number, institution.name, self.patient)
         return institution
 
     async def send(self, world: World, event: str, visit: str, death_indicator: str = "") -> None:
@@ -67,8 +65,10 @@ class _WardAction(Action, frozen=True):
         demographics = f"Simulated^{patient.name}||{patient.birth_date.replace('-', '')}"
         demographics += f"{'|' * 23}{death_indicator}" if death_indicator else ""
         message_name = f"{self.name} {event} {death_indicator}"
-        message = _message(world, patient, f"ADT^{event}", message_name, [visit], demographics=demographics)
-        await _send_message(institution, message)
+        message = hl7_message(
+            world, patient, f"ADT^{event}", message_name, [visit], demographics=demographics
+        )
+        await send_message(institution, message)
         await world.settle()
 
 

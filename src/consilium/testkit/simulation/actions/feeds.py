@@ -12,12 +12,12 @@ from typing import Final, Self
 
 from consilium.testkit.simulation.actions.inputs import (
     URINE_COLOUR,
-    _employers,
-    _identifier,
-    _message,
-    _register_number,
-    _send_message,
+    employing_hospitals,
+    hl7_message,
     next_second,
+    register_number,
+    send_message,
+    stable_id,
 )
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.markers import new_marker
@@ -76,13 +76,13 @@ class Send(Action, frozen=True):
         forms = [message.form for message in messages]
         if forms and forms[-2:].count(forms[-1]) == 1 and rng.random() < REPEAT_CHANCE:
             return cls(messages[-1].hospital, messages[-1].patient, forms[-1], new_marker(rng))
-        hospital, patient = pick(rng, _employers(world)), pick(rng, world.model.patients)
+        hospital, patient = pick(rng, employing_hospitals(world)), pick(rng, world.model.patients)
         form = pick(rng, [form for form in FORMS if form not in forms] or FORMS)
         return cls(hospital, patient, form, new_marker(rng))
 
     async def run(self, world: World) -> None:
-        require(world.model.is_active(self.patient) and self.hospital in _employers(world))
-        await world.once(_register_number, self.hospital, self.patient)
+        require(world.model.is_active(self.patient) and self.hospital in employing_hospitals(world))
+        await world.once(register_number, self.hospital, self.patient)
         world.state(_SentMessages).append(self)
         kind, message_type, templates = FORMS[self.form]
         item = world.add_item(Item(self.marker, self.patient, self.hospital, kind))
@@ -90,6 +90,6 @@ class Send(Action, frozen=True):
         with world.changing(item.stored):
             for index, template in enumerate(templates):
                 next_second(world)
-                segments = template.format(marker=self.marker, number=_identifier(self.marker))
-                message = _message(world, patient, message_type, f"{self.marker} {index}", [segments])
-                await _send_message(world.institution(self.hospital), message)
+                segments = template.format(marker=self.marker, number=stable_id(self.marker))
+                message = hl7_message(world, patient, message_type, f"{self.marker} {index}", [segments])
+                await send_message(world.institution(self.hospital), message)

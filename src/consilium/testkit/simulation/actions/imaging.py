@@ -8,7 +8,7 @@ from random import Random
 from typing import Final, Self
 
 from consilium.testkit.simulation.actions.charts import DIAGNOSES, WITHHELD
-from consilium.testkit.simulation.actions.inputs import _register_number
+from consilium.testkit.simulation.actions.inputs import register_number
 from consilium.testkit.simulation.actions.people import chart_readers, clinicians
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
@@ -52,7 +52,7 @@ class StoreStudy(Action, frozen=True):
         )
         from consilium.testkit.synthetic import studies
 
-        await world.once(_register_number, world.institution(self.clinician).name, self.patient)
+        await world.once(register_number, world.institution(self.clinician).name, self.patient)
         caller, seed = world.http(self.clinician), len(world.state(Studies))
         patient = {"id": world.identity(self.patient).hex()}
         description = f"CT chest, {DIAGNOSES[self.category][1]}, {self.marker}"

@@ -84,81 +84,81 @@ class _SendersClock:
     time_s = 0.0
 
 
-def _now(world: World) -> datetime:
+def senders_time(world: World) -> datetime:
     """Return the senders' time, which `next_second` may have moved ahead of the network's."""
     return datetime.fromtimestamp(max(world.model.now_ms() / 1_000, world.state(_SendersClock).time_s), UTC)
 
 
 def next_second(world: World) -> None:
     """Advance the senders' clock, whose times decide which version is current."""
-    world.state(_SendersClock).time_s = _now(world).timestamp() + 1
+    world.state(_SendersClock).time_s = senders_time(world).timestamp() + 1
 
 
-def _file(world: World, patient: str, hospital: str, *records: tuple[str, dict[str, Any]]) -> bytes:
+def bundle_file(world: World, patient: str, hospital: str, *records: tuple[str, dict[str, Any]]) -> bytes:
     """Return a Bundle with the patient and some named records. A name always gives the same URL."""
     person = patient_resource(world, patient, hospital, world.person(patient).birth_date)
     person["identifier"][0]["system"] = f"urn:oid:{ASSIGNING_AUTHORITY}"
     subject = {"subject": {"reference": _url("Patient", patient)}}
     entries = [
-        {"fullUrl": _url(resource["resourceType"], name), "resource": resource | {"id": _identifier(name)}}
+        {"fullUrl": _url(resource["resourceType"], name), "resource": resource | {"id": stable_id(name)}}
         for name, resource in ((patient, person), *((name, record | subject) for name, record in records))
     ]
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
 
 def _url(kind: str, name: str) -> str:
-    return f"{SOURCE_SERVER}/{kind}/{_identifier(name)}"
+    return f"{SOURCE_SERVER}/{kind}/{stable_id(name)}"
 
 
-def _identifier(name: str) -> str:
+def stable_id(name: str) -> str:
     """Return an id that depends on a name and does not contain it, because the name may be a marker."""
     return uuid.uuid5(uuid.NAMESPACE_URL, name).hex[:20]
 
 
 def _diagnosis_file(world: World, item: Item) -> bytes:
-    resource = diagnosis(world, item) | {"meta": {"lastUpdated": _now(world).isoformat()}}
-    return _file(world, item.patient, item.author, (item.first_version.marker, resource))
+    resource = diagnosis(world, item) | {"meta": {"lastUpdated": senders_time(world).isoformat()}}
+    return bundle_file(world, item.patient, item.author, (item.first_version.marker, resource))
 
 
-def _message(
+def hl7_message(
     world: World, patient: Person, kind: str, name: str, segments: list[str], *, demographics: str = ""
 ) -> bytes:
     """Return a message from `patient.institution`. Its control id depends only on `name`."""
     demographics = demographics or f"Simulated^{patient.name}||{patient.birth_date.replace('-', '')}"
     parties = f"LAB|{patient.institution}|EHR|{patient.institution}"
-    header = f"MSH|^~\\&|{parties}|{_now(world):{HL7_TIME}}||{kind}|{_identifier(name)}|P|2.5.1"
+    header = f"MSH|^~\\&|{parties}|{senders_time(world):{HL7_TIME}}||{kind}|{stable_id(name)}|P|2.5.1"
     identification = f"PID|1||{patient.name}^^^&{ASSIGNING_AUTHORITY}&ISO^MR||{demographics}"
     return "".join(f"{segment}\r" for segment in (header, identification, *segments)).encode()
 
 
 def _result_message(world: World, item: Item, *, has_wrong_person: bool = False) -> bytes:
     """Return an ORU message whose value is the item's marker. All versions of a result have one order number."""
-    order, status = _identifier(item.first_version.marker), "C" if item.corrects else "F"
+    order, status = stable_id(item.first_version.marker), "C" if item.corrects else "F"
     segments = [
-        f"OBR|1||{order}|{URINE_COLOUR}|||203001010700+0000|||||||||||||||{_now(world):{HL7_TIME}}|||{status}",
+        f"OBR|1||{order}|{URINE_COLOUR}|||203001010700+0000|||||||||||||||{senders_time(world):{HL7_TIME}}|||{status}",
         f"OBX|1|ST|{URINE_COLOUR}||{item.marker}||||||{status}",
     ]
     demographics = f"{item.marker[2:7]}^{item.marker[5:10]}||19500101" if has_wrong_person else ""
     patient = replace(world.person(item.patient), institution=item.author)
-    return _message(world, patient, "ORU^R01^ORU_R01", item.marker, segments, demographics=demographics)
+    return hl7_message(world, patient, "ORU^R01^ORU_R01", item.marker, segments, demographics=demographics)
 
 
-async def _import_file(world: World, institution: Institution, patient: str, content: bytes) -> None:
-    path = world.network.folder / f"export-{_identifier(content.decode())}.json"
+async def import_file(world: World, institution: Institution, patient: str, content: bytes) -> None:
+    path = world.network.folder / f"export-{stable_id(content.decode())}.json"
     path.write_bytes(content)
     await institution.command("records", "import", str(path), "--patient", world.identity(patient).hex())
 
 
-async def _register_number(world: World, hospital: str, patient: str) -> None:
+async def register_number(world: World, hospital: str, patient: str) -> None:
     """Import the Patient resource, from which a hospital learns which account a record number belongs to."""
     require(not world.network.faults)
     registration = world.state(Registrations).setdefault((hospital, patient), Fact())
     with world.changing(registration):
-        await _import_file(world, world.institution(hospital), patient, _file(world, patient, hospital))
+        await import_file(world, world.institution(hospital), patient, bundle_file(world, patient, hospital))
     await world.settle()
 
 
-async def _send_message(institution: Institution, message: bytes) -> None:
+async def send_message(institution: Institution, message: bytes) -> None:
     """Send a message over MLLP. Raises ConnectionError unless the listener accepts it."""
     reader, writer = await asyncio.open_connection(HOST, institution.mllp_port)
     with closing(writer):
@@ -175,9 +175,9 @@ async def _send_message(institution: Institution, message: bytes) -> None:
 async def _deliver(world: World, item: Item) -> None:
     delivery, institution = world.state(Deliveries)[item.marker], world.institution(item.author)
     if delivery.route == HL7:
-        await _send_message(institution, delivery.content)
+        await send_message(institution, delivery.content)
     else:
-        await _import_file(world, institution, item.patient, delivery.content)
+        await import_file(world, institution, item.patient, delivery.content)
 
 
 def _managed_wallets(institution: Institution) -> dict[bytes, Wallet]:
@@ -194,14 +194,14 @@ async def _number_in_queue(institution: Institution, item: Item) -> str:
     raise Violation(NOTHING_LOST, f"the review queue lacks {describe(item)}")
 
 
-def _is_current(world: World, item: Item) -> bool:
+def is_current(world: World, item: Item) -> bool:
     """Return whether an item is certainly the current version of a record that its author can still change."""
     has_ended = any_of((item.replaced.holds, item.erased.holds))
     return bool(item.stored.holds) and has_ended is False and item.author in world.members
 
 
 def _next_version(world: World, item: Item, marker: str) -> Item:
-    require(_is_current(world, item))
+    require(is_current(world, item))
     return world.add_item(
         replace(item, marker=marker, stored=Fact(), erased=Fact(), replaced=Fact(), corrects=item)
     )
@@ -214,7 +214,7 @@ def _replacing(world: World, old_item: Item, *facts: Fact) -> Iterator[None]:
         yield
 
 
-def _employers(world: World) -> list[str]:
+def employing_hospitals(world: World) -> list[str]:
     """Return the hospitals whose gateways have started."""
     employers = {world.person(name).institution for name in clinicians(world)}
     return [name for name in world.members if name in employers]
@@ -226,7 +226,7 @@ async def admit_patient(world: World, clinician: str, name: str, marker: str) ->
     institution = world.institution(clinician)
     person = Person(name, institution.name, birth_date="1975-03-09")
     known_accounts = _managed_wallets(institution).keys()
-    await _send_message(institution, _message(world, person, "ADT^A04^ADT_A01", name, ["PV1|1|O"]))
+    await send_message(institution, hl7_message(world, person, "ADT^A04^ADT_A01", name, ["PV1|1|O"]))
     await world.settle()
     wallets = _managed_wallets(institution)
     if len(new_accounts := wallets.keys() - known_accounts) != 1:
@@ -276,12 +276,12 @@ class SendResult(Action, frozen=True):
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        return cls(pick(rng, _employers(world)), pick(rng, world.model.patients), new_marker(rng))
+        return cls(pick(rng, employing_hospitals(world)), pick(rng, world.model.patients), new_marker(rng))
 
     async def prepare(self, world: World) -> Item:
         """Add the result to the model."""
-        require(world.model.is_active(self.patient) and self.hospital in _employers(world))
-        await world.once(_register_number, self.hospital, self.patient)
+        require(world.model.is_active(self.patient) and self.hospital in employing_hospitals(world))
+        await world.once(register_number, self.hospital, self.patient)
         return world.add_item(Item(self.marker, self.patient, self.hospital, "Observation"))
 
     async def run(self, world: World) -> None:
@@ -303,7 +303,7 @@ class SendResultWithWrongName(SendResult, frozen=True):
         item.rule = lambda reader: False
         with world.changing(is_held):
             message = _result_message(world, item, has_wrong_person=True)
-            await _send_message(world.institution(self.hospital), message)
+            await send_message(world.institution(self.hospital), message)
 
 
 class AssignHeldResult(Action, frozen=True):
@@ -343,11 +343,11 @@ class ImportFile(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         patient, category = pick(rng, world.model.patients), pick(rng, [GENERAL, *DIAGNOSES])
-        return cls(pick(rng, _employers(world)), patient, category, new_marker(rng))
+        return cls(pick(rng, employing_hospitals(world)), patient, category, new_marker(rng))
 
     async def run(self, world: World) -> None:
         require(world.model.is_active(self.patient) and self.hospital in world.members)
-        await world.once(_register_number, self.hospital, self.patient)
+        await world.once(register_number, self.hospital, self.patient)
         item = world.add_item(Item(self.marker, self.patient, self.hospital, "Condition", self.category))
         world.state(Deliveries)[self.marker] = Delivery(FILE, _diagnosis_file(world, item))
         with world.changing(item.stored):
@@ -395,7 +395,7 @@ class SendCorrection(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         deliveries, items = world.state(Deliveries), world.model.items
-        item = pick(rng, [items[marker] for marker in deliveries if _is_current(world, items[marker])])
+        item = pick(rng, [items[marker] for marker in deliveries if is_current(world, items[marker])])
         return cls(item.author, item.patient, item.marker, deliveries[item.marker].route, new_marker(rng))
 
     async def run(self, world: World) -> None:
@@ -420,7 +420,7 @@ class Delete(Action, frozen=True):
     def target(world: World, rng: Random) -> tuple[str, str, str]:
         """Choose a diagnosis, and a clinician of the hospital that wrote it."""
         items = [world.model.items[marker] for marker in world.state(RecordIds)]
-        item = pick(rng, [item for item in items if _is_current(world, item)])
+        item = pick(rng, [item for item in items if is_current(world, item)])
         colleagues = [name for name in clinicians(world) if world.person(name).institution == item.author]
         return pick(rng, colleagues), item.patient, item.marker
 
@@ -432,7 +432,7 @@ class Delete(Action, frozen=True):
         """Return the diagnosis and its id, or skip the action unless the clinician may certainly change it."""
         record_id, item = require(world.state(RecordIds).get(self.marker)), world.model.items[self.marker]
         is_blocked = world.model.is_blocked(self.patient, self.clinician, item.category)
-        require(_is_current(world, item) and is_blocked is False)
+        require(is_current(world, item) and is_blocked is False)
         return item, record_id
 
     async def run(self, world: World) -> None:

@@ -12,7 +12,12 @@ from typing import Final, Self
 from consilium.client.operations.consent.consent import withhold
 from consilium.client.operations.network.history import records_of
 from consilium.ingest.matching.reconciliation import read_own_record
-from consilium.testkit.simulation.actions.inputs import _employers, _file, _import_file, _register_number
+from consilium.testkit.simulation.actions.inputs import (
+    bundle_file,
+    employing_hospitals,
+    import_file,
+    register_number,
+)
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import GENERAL, Answer, Item, Person
@@ -39,12 +44,15 @@ class ImportLetter(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         return cls(
-            pick(rng, _employers(world)), pick(rng, world.model.patients), pick(rng, FORMS), new_marker(rng)
+            pick(rng, employing_hospitals(world)),
+            pick(rng, world.model.patients),
+            pick(rng, FORMS),
+            new_marker(rng),
         )
 
     async def run(self, world: World) -> None:
-        require(world.model.is_active(self.patient) and self.hospital in _employers(world))
-        await world.once(_register_number, self.hospital, self.patient)
+        require(world.model.is_active(self.patient) and self.hospital in employing_hospitals(world))
+        await world.once(register_number, self.hospital, self.patient)
         category, media_type, text = FORMS[self.form]
         attachment = {"contentType": media_type, "data": base64.b64encode(text.encode()).decode()}
         letter = {
@@ -56,9 +64,9 @@ class ImportLetter(Action, frozen=True):
         institution = world.institution(self.hospital)
         institution.configure({"intake.screen_letters": True})
         item = world.add_item(Item(self.marker, self.patient, self.hospital, "DocumentReference", category))
-        content = _file(world, self.patient, self.hospital, (self.marker, letter))
+        content = bundle_file(world, self.patient, self.hospital, (self.marker, letter))
         with world.changing(item.stored):
-            await _import_file(world, institution, self.patient, content)
+            await import_file(world, institution, self.patient, content)
 
 
 class WithholdLetter(Action, frozen=True):

@@ -7,7 +7,7 @@ from random import Random
 from typing import Final, Self
 
 from consilium.gateway.gate.ledger_limits import FRESH_MS
-from consilium.testkit.simulation.actions.inputs import _register_number
+from consilium.testkit.simulation.actions.inputs import register_number
 from consilium.testkit.simulation.actions.people import chart_readers, hospitals
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Action, Violation, pick, require
 from consilium.testkit.simulation.markers import markers_in
@@ -74,7 +74,7 @@ class MergePatients(Action, frozen=True):
         merges = [merge for merge in model.merges if merge.hospital == self.hospital]
         require(all(merge.is_undone or merge.retired not in accounts for merge in merges))
         for account in accounts:
-            await world.once(_register_number, self.hospital, account)
+            await world.once(register_number, self.hospital, account)
         survivor_id, retired_id = (world.identity(account).hex() for account in accounts)
         options = ("--patient", survivor_id, "--duplicate", retired_id, "--reason", "They look alike")
         model.merges.append(Merge(self.hospital, len(merges) + 1, *accounts))

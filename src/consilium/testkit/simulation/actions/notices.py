@@ -15,13 +15,13 @@ from consilium.testkit.simulation.actions.inputs import (
     HL7,
     HL7_TIME,
     URINE_COLOUR,
-    _identifier,
-    _is_current,
-    _message,
-    _now,
-    _register_number,
-    _send_message,
+    hl7_message,
+    is_current,
     next_second,
+    register_number,
+    send_message,
+    senders_time,
+    stable_id,
 )
 from consilium.testkit.simulation.actions.people import DAY_MS, hospitals
 from consilium.testkit.simulation.declarations import Action, Violation, invariant, pick, require
@@ -58,7 +58,7 @@ async def send_result(world: World, notice: Notice, report: Report) -> None:
     item = notice.item
     caller, facts = world.http(report.clinician), [item.stored]
     if report.route == HL7:
-        await world.once(_register_number, item.author, item.patient)
+        await world.once(register_number, item.author, item.patient)
     if item.corrects:
         facts.append(item.corrects.replaced)
         next_second(world)
@@ -66,7 +66,7 @@ async def send_result(world: World, notice: Notice, report: Report) -> None:
     world.state(Reports)[item.first_version.marker] = report
     with world.changing(*facts):
         if report.route == HL7:
-            await _send_message(caller.institution, _result_message(world, notice, report))
+            await send_message(caller.institution, _result_message(world, notice, report))
         elif item.corrects:
             observation = _observation(world, notice, report) | {"id": report.record_id}
             (await caller.put(f"/fhir/Observation/{report.record_id}", observation)).accepted()
@@ -92,13 +92,13 @@ def _observation(world: World, notice: Notice, report: Report) -> dict[str, Any]
 
 def _result_message(world: World, notice: Notice, report: Report) -> bytes:
     item, flag = notice.item, "AA" if notice.is_critical else "N"
-    number, status = _identifier(item.first_version.marker), "C" if item.corrects else "F"
+    number, status = stable_id(item.first_version.marker), "C" if item.corrects else "F"
     segments = [
-        f"OBR|1||{number}|{URINE_COLOUR}|||{report.collected}{'|' * 15}{_now(world):{HL7_TIME}}|||{status}",
+        f"OBR|1||{number}|{URINE_COLOUR}|||{report.collected}{'|' * 15}{senders_time(world):{HL7_TIME}}|||{status}",
         f"OBX|1|ST|{URINE_COLOUR}||{item.marker}|||{flag}|||{status}",
     ]
     patient = replace(world.person(item.patient), institution=item.author)
-    return _message(world, patient, "ORU^R01^ORU_R01", item.marker, segments)
+    return hl7_message(world, patient, "ORU^R01^ORU_R01", item.marker, segments)
 
 
 def _followed(world: World) -> list[tuple[str, str]]:
@@ -248,7 +248,7 @@ class ReportResult(Action, frozen=True):
 
     async def run(self, world: World) -> None:
         require(world.model.is_active(self.patient))
-        hospital, now = world.institution(self.clinician).name, _now(world)
+        hospital, now = world.institution(self.clinician).name, senders_time(world)
         item = Item(self.marker, self.patient, hospital, "Observation", self.category, writer=self.clinician)
         report = Report(
             self.clinician, self.route, f"{now:{HL7_TIME}}" if self.route == HL7 else now.isoformat()
@@ -274,7 +274,7 @@ class CorrectResult(Action, frozen=True):
         report = world.state(Reports).get(item.first_version.marker)
         return (
             report is not None
-            and _is_current(world, item)
+            and is_current(world, item)
             and world.model.is_active(item.patient)
             and world.model.owes(report.clinician, item)
         )

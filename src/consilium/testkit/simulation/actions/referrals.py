@@ -10,7 +10,7 @@ from typing import Final, Self
 from consilium.testkit.simulation import inboxes
 from consilium.testkit.simulation.actions import consents
 from consilium.testkit.simulation.actions.charts import record_id_in
-from consilium.testkit.simulation.actions.inputs import _identifier, _now
+from consilium.testkit.simulation.actions.inputs import senders_time, stable_id
 from consilium.testkit.simulation.actions.notices import FHIR, Report, send_result
 from consilium.testkit.simulation.actions.people import hospitals
 from consilium.testkit.simulation.declarations import Action, invariant, pick, require
@@ -99,7 +99,7 @@ class Refer(Action, frozen=True):
             "category": [REFERRAL_CATEGORY],
             "code": {"text": self.marker},
             "subject": {"reference": f"Patient/{world.identity(self.patient).hex()}"},
-            "authoredOn": _now(world).isoformat(),
+            "authoredOn": senders_time(world).isoformat(),
             "requester": {"reference": f"Practitioner/{world.identity(self.clinician).hex()}"},
             "performer": [{"reference": f"Organization/{world.identity(self.recipient).hex()}"}],
         }
@@ -147,7 +147,7 @@ class AnswerReferral(Action, frozen=True):
         notice = referral.notice
         task = {
             "resourceType": "Task",
-            "identifier": [{"system": "urn:example:tasks", "value": _identifier(self.marker)}],
+            "identifier": [{"system": "urn:example:tasks", "value": stable_id(self.marker)}],
             "status": TASK_STATUSES[self.answer],
             "intent": "order",
             "for": {"reference": f"Patient/{world.identity(notice.item.patient).hex()}"},
@@ -182,7 +182,7 @@ class ReportOrderedResult(Action, frozen=True):
         notice = Notice(item, world.model.now_ms(), is_critical=True, orderer=request.writer)
         referral.has_result = True
         await send_result(
-            world, notice, Report(clinician, FHIR, _now(world).isoformat(), referral.request_id)
+            world, notice, Report(clinician, FHIR, senders_time(world).isoformat(), referral.request_id)
         )
 
 

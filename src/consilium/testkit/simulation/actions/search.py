@@ -6,7 +6,7 @@ from random import Random
 from typing import Final, Self
 
 from consilium.testkit.simulation.actions.charts import WITHHELD
-from consilium.testkit.simulation.actions.inputs import Registrations, _register_number
+from consilium.testkit.simulation.actions.inputs import Registrations, register_number
 from consilium.testkit.simulation.actions.people import chart_readers, hospitals
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Action, Violation, pick, require
 from consilium.testkit.simulation.facts import is_disturbed
@@ -42,7 +42,7 @@ class Register(Action, frozen=True):
 
     async def run(self, world: World) -> None:
         require(world.model.is_active(self.patient) and self.hospital in world.members)
-        await world.once(_register_number, self.hospital, self.patient)
+        await world.once(register_number, self.hospital, self.patient)
 
 
 class Search(Action, frozen=True):
