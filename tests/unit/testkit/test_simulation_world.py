@@ -18,6 +18,6 @@ async def test_a_gauge_that_differs_from_the_batched_entries_is_a_backlog(gauge,
     http = MagicMock()
     http.get.return_value.__aenter__.return_value.text = AsyncMock(return_value=PENDING_WRITES.format(gauge))
     world = SimpleNamespace(
-        network=SimpleNamespace(members=[member], faults=[]), _http=http, _backlogs=backlogs
+        network=SimpleNamespace(members=[member], faults=[], http=http), _backlogs=backlogs
     )
     assert bool(await World._wrong_gauge(world)) == has_backlog

@@ -14,6 +14,8 @@ from random import Random
 from typing import Any, Final
 from unittest.mock import patch
 
+from aiohttp import ClientSession
+
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -196,8 +198,11 @@ class Institution:
 class Network:
     """Four institutions in a new folder. `on_error` receives a description of each unexpected failure."""
 
-    def __init__(self, folder: Path, rng: Random, on_error: Callable[[str], None], protocol: int) -> None:
+    def __init__(
+        self, folder: Path, rng: Random, on_error: Callable[[str], None], protocol: int, http: ClientSession
+    ) -> None:
         self.folder = folder
+        self.http = http
         self.on_error = on_error
         ports = range(FIRST_PORT, FIRST_PORT + 2 * len(NAMES))
         self.protocol = protocol
@@ -274,7 +279,7 @@ class Network:
                 self.switch.links.change_link(outside, inside, 1)
 
     async def heal(self) -> None:
-        """Restore all links, free all disks, start all stopped processes, and wait until every node is healthy."""
+        """Restore all links, free all disks, start all stopped processes, and wait until all of them are healthy."""
         self.is_healing, self.isolated_member = True, ""
         self.switch.links.cut.clear()
         for member in self.members:
@@ -292,6 +297,8 @@ class Network:
         await asyncio.gather(
             *(member.start_gateway() for member in self.members if member.gateway is not None)
         )
+        if problem := await HEALTH_POLL.poll(self._gateway_problem, lambda problem: not problem):
+            raise Violation(DRAINED, f"the gateways did not become healthy: {problem}")
         self.is_healing = False
 
     async def settle(self) -> None:
@@ -331,4 +338,12 @@ class Network:
                 return f"{member.name}: {refusal.code}"
             if not status["healthy"]:
                 return f"{member.name}: {status['reason']}"
+        return ""
+
+    async def _gateway_problem(self) -> str:
+        for member in self.members:
+            if member.has_gateway:
+                async with self.http.get(f"{member.gateway_url}/health") as response:
+                    if not response.ok:
+                        return f"{member.name}: {await response.text()}"
         return ""

@@ -151,11 +151,10 @@ class _Run:
             (action.founding_protocol or NEWEST_PROTOCOL for action in action_types), default=NEWEST_PROTOCOL
         )
         async with AsyncExitStack() as stack:
-            network = Network(
-                folder, Random(f"links {outcome.seed} {outcome.attempt}"), self._on_error, protocol
-            )
             http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()))
-            world = World(network, http, stack, self._violations)
+            link_rng = Random(f"links {outcome.seed} {outcome.attempt}")
+            network = Network(folder, link_rng, self._on_error, protocol, http)
+            world = World(network, stack, self._violations)
             await self._guarded(network.start(stack), NO_ERRORS)
             self._is_faulty = lambda: network.faults and not network.is_healing
             if isinstance(steps, int):

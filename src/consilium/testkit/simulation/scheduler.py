@@ -6,9 +6,7 @@ which they were set.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
 from itertools import count
@@ -19,7 +17,6 @@ import msgspec
 from consilium.testkit.virtual_time import VirtualTimeLoop
 
 TIMERS_BEFORE_PURGE_MIN: Final = 4_096
-SHUTDOWN_TIMEOUT_S: Final = 60.0
 
 
 class _Callback(msgspec.Struct, eq=False):
@@ -67,12 +64,6 @@ class Scheduler(VirtualTimeLoop):
         handle = _Callback(callback, args, copy_context() if context is None else context, when)
         heappush(self._timers, (when, next(self._timer_numbers), handle))
         return handle
-
-    async def shutdown_asyncgens(self) -> None:
-        """Close the remaining generators. Those of a killed process may wait for something that has ended."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
-                await super().shutdown_asyncgens()
 
     def close(self) -> None:
         super().close()

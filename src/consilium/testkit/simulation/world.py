@@ -48,13 +48,7 @@ class World:
         violations: The violations so far. The run ends after the step in which the first one occurs.
     """
 
-    def __init__(
-        self,
-        network: Network,
-        http: aiohttp.ClientSession,
-        stack: AsyncExitStack,
-        violations: list[Violation],
-    ) -> None:
+    def __init__(self, network: Network, stack: AsyncExitStack, violations: list[Violation]) -> None:
         self.network = network
         self.model = Model(wall_ms)
         self.stack = stack
@@ -62,7 +56,6 @@ class World:
         self.wallets: dict[str, Wallet] = {}
         self.identities = {name: institution.identity for name, institution in network.institutions.items()}
         self.next_fault: tuple[float, Callable[[], Awaitable[None]]] | None = None
-        self._http = http
         self._backlogs = stack.enter_context(closing(Backlogs()))
         self._callers: dict[str, Caller] = {}
         self._states: dict[Callable[..., Any], Any] = {}
@@ -144,7 +137,7 @@ class World:
             content = reply.body + repr(list(reply.headers.items())).encode()
             self.receive(name, content, reply.route)
 
-        return Caller(self._http, institution, scan, subject, token)
+        return Caller(self.network.http, institution, scan, subject, token)
 
     def receive(self, name: str, content: object, route: str) -> set[str]:
         """Check every marker in what a person has received against the model, and return the markers."""
@@ -244,7 +237,7 @@ class World:
     async def _wrong_gauge(self) -> str:
         for member in self.network.members:
             if member.has_gateway:
-                async with self._http.get(f"{member.gateway_url}/metrics") as response:
+                async with self.network.http.get(f"{member.gateway_url}/metrics") as response:
                     if not self._backlogs.has_right_gauge(member, await response.text()):
                         return f"{member.name}'s gauge of pending writes differs from its database"
         return ""
