@@ -55,7 +55,10 @@ async def build_attempts(
     """
     chain_id, institution, now_ms = session.chain_id, session.identity, await session.tip_ms()
     compartment = require(await session.state(record_types.PATIENTS, patient)).compartments[0]
-    epoch = require(await session.state(record_types.EPOCHS, compartment, record_types.epoch_bytes(0)))
+    epoch_number = require(await session.state(record_types.COMPARTMENTS, compartment)).epoch
+    epoch = require(
+        await session.state(record_types.EPOCHS, compartment, record_types.epoch_bytes(epoch_number))
+    )
     key_set = require(await session.state(online_keys.KEY_SETS, institution))
     accomplice = Wallet.create("accomplice", "practitioner")
     own_key = accomplice.signing
@@ -82,7 +85,9 @@ async def build_attempts(
     own_offline_key = SigningKey(random(32))
     own_points = [SigningKey(random(32)).public for _ in epoch.commitments]
     other_key = next(online_key.key for online_key in key_set.online if online_key.key != stolen_key.public)
-    anchor = record_types.AnchorRecord(new_id(), compartment, [], 0, new_id(), 0, 1, random(32), random(32))
+    anchor = record_types.AnchorRecord(
+        new_id(), compartment, [], epoch_number, new_id(), 0, 1, random(32), random(32)
+    )
     return {
         "write to charts": operation("records.anchor", anchor),
         "request records": operation(
