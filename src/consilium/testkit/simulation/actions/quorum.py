@@ -44,14 +44,13 @@ async def _expect_halt(survivor: Institution, lost_members: list[Institution]) -
         raise Violation(DRAINED, f"{survivor.name} reports that it is healthy, although it has no quorum")
 
 
-async def _recover_everywhere(world: World, *options: str) -> None:
-    """Run `network recover` at every member, once for each of its operators."""
-    for member in world.network.members:
-        command = ["network", "recover", str(member.folder), *options]
-        if operators := operators_of(world, member):
-            await _sign_as_first_operator([*command, *operators[0].wallet_options])
-            command += operators[1].wallet_options
-        await run_command(command)
+async def _recover_at(world: World, member: Institution, *options: str, has_approved: bool = False) -> None:
+    """Run `network recover` at a member, once for each of its operators."""
+    command = ["network", "recover", str(member.folder), *options]
+    if operators := operators_of(world, member):
+        await _sign_as_first_operator([*command, *operators[0].wallet_options], has_approved=has_approved)
+        command += operators[1].wallet_options
+    await run_command(command)
 
 
 async def _approve_recovery(world: World) -> None:
@@ -59,26 +58,33 @@ async def _approve_recovery(world: World) -> None:
     clock_errors_s = simulated_loop().clock_errors_s
     if clock_errors_s:
         await asyncio.sleep(CLOCK_COMPARISON_S)
+    approvers: list[Institution] = []
     try:
-        await _recover_everywhere(world)
+        for member in world.network.members:
+            await _recover_at(world, member)
+            approvers.append(member)
     except Refused as refusal:
         if not clock_errors_s or "correct the wrong clock" not in refusal.detail:
             raise
         clock_errors_s.clear()
         world.network.events.discard(SKEWED)
         await asyncio.sleep(2 * CLOCK_COMPARISON_S)
-        await _recover_everywhere(world)
+        for member in world.network.members:
+            await _recover_at(world, member, has_approved=member in approvers)
 
 
-async def _sign_as_first_operator(command: list[str]) -> None:
-    """Check that one signature approves nothing. The command succeeds only if the network no longer needs it."""
+async def _sign_as_first_operator(command: list[str], *, has_approved: bool) -> None:
+    """Check that one signature approves nothing.
+
+    The command succeeds only if the network no longer needs it, or if both operators have already approved.
+    """
     try:
         recovery = await run_command(command)
     except Refused as refusal:
         if "1 of 2 operators" not in refusal.detail:
             raise
     else:
-        if recovery["approved_height"] is not None:
+        if recovery["approved_height"] is not None and not has_approved:
             raise Violation(ONLY_ALLOWED, "one operator approved a recovery")
 
 
@@ -148,7 +154,8 @@ class Recover(_Loss, frozen=True):
             await asyncio.gather(*(member.start_node() for member in lost_members))
             await _expect_halt(survivor, lost_members)
             await _approve_recovery(world)
-            await _recover_everywhere(world, "--confirm")
+            for member in network.members:
+                await _recover_at(world, member, "--confirm")
         await network.heal()
 
         await commit_transaction(lost_members[0])
