@@ -19,6 +19,8 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import is_disturbed
+from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Fact, Item, all_of, negate
 from consilium.testkit.simulation.world import World, describe
@@ -35,7 +37,7 @@ TOPICS: Final[dict[str, choices.Topic]] = {
 
 
 class WaitingEntries(dict[str, int]):
-    """The time by which each entry must be on the ledger, by its marker."""
+    """The time on its gateway's clock by which each entry must be on the ledger, by its marker."""
 
 
 class Declined(dict[tuple[str, str, str], Fact]):
@@ -56,6 +58,19 @@ def has_declined(world: World, patient: str, institution: str, topic: str) -> An
     return world.state(Declined).get((patient, institution, topic), Fact()).holds
 
 
+def _gateway_time_ms(world: World, entry: Item) -> int:
+    error_s = simulated_loop().clock_errors_s.get(f"{entry.author}'s gateway", 0)
+    return world.model.now_ms() + int(error_s * 1_000)
+
+
+def _due_markers(world: World) -> list[str]:
+    return [
+        marker
+        for marker, deadline_ms in world.state(WaitingEntries).items()
+        if deadline_ms <= _gateway_time_ms(world, world.model.items[marker])
+    ]
+
+
 @contextmanager
 def filing(world: World, source: Item, resource_type: str) -> Iterator[Item]:
     """Add and yield the chart entry of an application's item, which is filed if the block stores that item."""
@@ -69,10 +84,16 @@ def filing(world: World, source: Item, resource_type: str) -> Iterator[Item]:
         is_wanted = all_of(is_wanted, None)
     if is_wanted is not False and not entry.filed.holds:
         entry.filed.holds = entry.stored.holds = None
-    yield entry
+    try:
+        yield entry
+    finally:
+        if has_declined(world, *choice_key) is None:  # The patient may have changed the choice meanwhile.
+            is_wanted = None
+            if entry.filed.holds is False:
+                entry.filed.holds = entry.stored.holds = None
     if is_wanted and source.stored.holds and not entry.filed.holds:
         entry.filed.holds = True
-        world.state(WaitingEntries)[entry.marker] = world.model.now_ms() + DELAY_MS
+        world.state(WaitingEntries)[entry.marker] = _gateway_time_ms(world, entry) + DELAY_MS
 
 
 async def read_as_colleague(world: World, reader: str, entry: Item) -> None:
@@ -81,7 +102,7 @@ async def read_as_colleague(world: World, reader: str, entry: Item) -> None:
     reply = await world.http(reader).get(path)
     if reply.status not in WITHHELD:
         reply.accepted()
-    is_owed = world.model.allows(reader, entry) and not world.network.faults
+    is_owed = world.model.allows(reader, entry) and not world.network.faults and not is_disturbed()
     if is_owed and entry.marker not in markers_in(reply.body):
         raise Violation(NOTHING_LOST, f"{reader} did not find {describe(entry)} (status {reply.status})")
 
@@ -111,8 +132,7 @@ async def wait_for_batches(world: World) -> None:
 async def _let_gateways_record(world: World) -> None:
     if world.network.faults:
         return
-    deadlines = world.state(WaitingEntries)
-    due_markers = [marker for marker in deadlines if deadlines[marker] <= world.model.now_ms()]
+    deadlines, due_markers = world.state(WaitingEntries), _due_markers(world)
     await world.network.pause(RELEASE_S)
     await world.settle()
     for marker in due_markers:
@@ -181,7 +201,7 @@ class AwaitBatch(Action, frozen=True):
 @invariant("step")
 async def an_entry_is_recorded_within_the_delay(world: World) -> None:
     """From its deadline on, an entry is owed to every reader of the chart, as any other record is."""
-    if any(deadline_ms <= world.model.now_ms() for deadline_ms in world.state(WaitingEntries).values()):
+    if _due_markers(world):
         await _let_gateways_record(world)
 
 

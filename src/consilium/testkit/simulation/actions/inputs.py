@@ -19,6 +19,7 @@ from consilium.client.operations.identity.managed import has_opted_in
 from consilium.client.wallet import Wallet
 from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.actions.charts import (
     DIAGNOSES,
     RecordIds,
@@ -153,8 +154,14 @@ async def register_number(world: World, hospital: str, patient: str) -> None:
     """Import the Patient resource, from which a hospital learns which account a record number belongs to."""
     require(not world.network.faults)
     registration = world.state(Registrations).setdefault((hospital, patient), Fact())
+    was_attempted, content = registration.holds is not False, bundle_file(world, patient, hospital)
     with world.changing(registration):
-        await import_file(world, world.institution(hospital), patient, bundle_file(world, patient, hospital))
+        try:
+            await import_file(world, world.institution(hospital), patient, content)
+        except Refused as refusal:
+            # An attempt that a fault has interrupted may have reached the ledger.
+            if not was_attempted or refusal.code != "records.imported_before":
+                raise
     await world.settle()
 
 
@@ -431,8 +438,7 @@ class Delete(Action, frozen=True):
     def record(self, world: World) -> tuple[Item, str]:
         """Return the diagnosis and its id, or skip the action unless the clinician may certainly change it."""
         record_id, item = require(world.state(RecordIds).get(self.marker)), world.model.items[self.marker]
-        is_blocked = world.model.is_blocked(self.patient, self.clinician, item.category)
-        require(is_current(world, item) and is_blocked is False)
+        require(is_current(world, item) and world.model.allows(self.clinician, item))
         return item, record_id
 
     async def run(self, world: World) -> None:

@@ -18,6 +18,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import is_disturbed
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import FULL_ROLES, GENERAL, Answer, Item
 from consilium.testkit.simulation.world import World, describe
@@ -31,6 +32,8 @@ SCHEDULE: Final = (
 LATE_DAYS: Final = 10
 """A plan begins this long ago, so its test is overdue unless it has a result."""
 REMINDER_WAIT_S: Final = 25
+VACCINATION_AGE: Final = timedelta(days=367)
+"""The age from which the schedule's vaccination is certainly due."""
 
 
 class Plan(NamedTuple):
@@ -46,6 +49,14 @@ class Plans(dict[str, Plan]):
 
 class Results(dict[str, date]):
     """The day of each result, by its marker."""
+
+
+def _can_have_plans(world: World, patient: str) -> bool:
+    """Return whether a patient is active, and has no linked account whose death would end the plans."""
+    model = world.model
+    accounts = {patient}.union(*(model.merged_with(patient, hospital) for hospital in world.members))
+    linked_accounts = {world.person(account).linked_account for account in accounts} - {""}
+    return model.is_active(patient) and all(model.is_dead(account) is False for account in linked_accounts)
 
 
 def _sees_ordinary_results(world: World, reader: str, patient: str) -> Answer:
@@ -66,13 +77,13 @@ def _check_progress(world: World, reader: str, patient: str, plan: dict[str, Any
         is_shown = any(model.allows(reader, result) is not False for result in results)
         if not is_shown and not is_linked:
             raise Violation(ONLY_ALLOWED, f"a hidden result completed {patient}'s activity for {reader}")
-    elif not world.network.faults and (owed := [result for result in results if model.owes(reader, result)]):
+    elif owed := [result for result in results if world.must_deliver(reader, result)]:
         raise Violation(NOTHING_LOST, f"the activity is {status} for {reader}, despite {describe(owed[0])}")
     elif status != "unknown" and _sees_ordinary_results(world, reader, patient) is False:
         raise Violation(ONLY_ALLOWED, f"{patient}'s activity is {status} for {reader}, who cannot know that")
     elif (
         status == "unknown"
-        and not (is_linked or world.network.faults)
+        and not (is_linked or world.network.faults or is_disturbed())
         and _sees_ordinary_results(world, reader, patient)
     ):
         raise Violation(NOTHING_LOST, f"{patient}'s activity is unknown to {reader}, despite a consent")
@@ -81,7 +92,7 @@ def _check_progress(world: World, reader: str, patient: str, plan: dict[str, Any
 def _owed_plans(world: World, reader: str) -> list[Item]:
     items = [world.model.items[marker] for marker in world.state(Plans)]
     is_clinician = bool(world.person(reader).roles & FULL_ROLES)
-    return [item for item in items if is_clinician and world.model.is_active(item.patient)]
+    return [item for item in items if is_clinician and _can_have_plans(world, item.patient)]
 
 
 class Start(Action, frozen=True):
@@ -97,7 +108,7 @@ class Start(Action, frozen=True):
         return cls(pick(rng, clinicians(world)), pick(rng, world.model.patients), new_marker(rng))
 
     async def run(self, world: World) -> None:
-        require(world.model.is_active(self.patient))
+        require(_can_have_plans(world, self.patient))
         caller, start = (
             world.http(self.clinician),
             dates.day_of(world.model.now_ms()) - timedelta(days=LATE_DAYS),
@@ -138,7 +149,9 @@ class Adjust(Action, frozen=True):
         resource = (await caller.get(f"/fhir/CarePlan/{plan.id}")).accepted().json
         timing = resource["activity"][0]["detail"]["scheduledTiming"]
         timing["event"] = [(plan.start + timedelta(days=1)).isoformat()]
-        (await caller.put(f"/fhir/CarePlan/{plan.id}", resource)).accepted()
+        item.stored.holds = None  # An erasure would miss a new version that still waits in the gateway.
+        with world.changing(item.stored):
+            (await caller.put(f"/fhir/CarePlan/{plan.id}", resource)).accepted()
 
 
 class RecordResult(Action, frozen=True):
@@ -185,7 +198,8 @@ class Follow(Action, frozen=True):
         return cls(pick(rng, chart_readers(world)), world.model.items[pick(rng, world.state(Plans))].patient)
 
     async def run(self, world: World) -> None:
-        require(world.model.is_active(self.reader))
+        # A person who has resigned has no role, and cannot log in.
+        require(world.model.is_active(self.reader) and world.person(self.reader).roles)
         caller, plans = world.http(self.reader), _owed_plans(world, self.reader)
         reply = await caller.get(f"{ROOT}/Patient/{world.identity(self.patient).hex()}")
         patients_plans = [plan for plan in plans if plan.patient == self.patient]
@@ -227,7 +241,7 @@ class Remind(Action, frozen=True):
             world.person(self.clinician).institution,
             world.identity(self.patient),
         )
-        require(model.is_active(self.patient) and not world.network.faults)
+        require(_can_have_plans(world, self.patient) and not world.network.faults)
         require(model.allows(self.clinician, Item("", self.patient, "another hospital", "Patient")))
         await world.once(_load_schedule, hospital)
         caller = world.http(self.clinician)
@@ -242,5 +256,6 @@ class Remind(Action, frozen=True):
             or model.blocks
             or "erased records" in model.states_of(self.patient)
         )
-        if is_shared and not has_limits and not has_reminder:
+        age = dates.day_of(model.now_ms()) - date.fromisoformat(world.person(self.patient).birth_date)
+        if is_shared and age >= VACCINATION_AGE and not has_limits and not has_reminder:
             raise Violation(NOTHING_LOST, f"{self.patient}'s chart has no reminder of her vaccination")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Final, Self
@@ -12,11 +12,11 @@ from consilium.testkit.simulation.actions import consents
 from consilium.testkit.simulation.actions.charts import record_id_in
 from consilium.testkit.simulation.actions.inputs import senders_time, stable_id
 from consilium.testkit.simulation.actions.notices import FHIR, Report, send_result
-from consilium.testkit.simulation.actions.people import hospitals
+from consilium.testkit.simulation.actions.people import DAY_MS, hospitals
 from consilium.testkit.simulation.declarations import Action, invariant, pick, require
-from consilium.testkit.simulation.inboxes import Notice, working_clinicians
+from consilium.testkit.simulation.inboxes import NEWS_MS_MAX, Notice, working_clinicians
 from consilium.testkit.simulation.markers import new_marker
-from consilium.testkit.simulation.model import GENERAL, Fact, Item
+from consilium.testkit.simulation.model import GENERAL, Answer, Fact, Item
 from consilium.testkit.simulation.world import World, describe
 
 FREQUENCY: Final = 0.25
@@ -25,6 +25,10 @@ TASK_STATUSES: Final = {"accepts": "accepted", "declines": "rejected"}
 STATES: Final = {"accepts": "accepted", "declines": "declined"}
 URGENCY: Final = 0.4
 """The chance at each step that a consent for which a referral waits comes next."""
+FOLLOWED_MS: Final = 180 * DAY_MS
+"""The time for which a sender certainly waits for a referral's result."""
+REPEAT_MS: Final = DAY_MS
+"""How often a gateway looks at an open referral by itself."""
 
 
 @dataclass
@@ -35,6 +39,8 @@ class Referral:
         has_arrived: Whether the recipient has been seen to have it.
         is_answer_checked: Whether the sender has been seen to know the answer.
         has_result: Whether the recipient may have reported a result, which changes the state again.
+        is_news: Whether it reached the ledger before it counted as history. It is None until no fault is in effect.
+        access_times_ms: The time since which each party has been seen to have access.
     """
 
     notice: Notice
@@ -44,6 +50,8 @@ class Referral:
     answered: Fact | None = None
     is_answer_checked: bool = False
     has_result: bool = False
+    is_news: Answer = None
+    access_times_ms: dict[str, int] = field(default_factory=dict)
 
 
 class Referrals(dict[str, Referral]):
@@ -60,11 +68,35 @@ def _readers(world: World, hospital: str, item: Item) -> list[str]:
     return [name for name in names if model.owes(name, item) and model.allows(name, foreign_record)]
 
 
+def _waiting_readers(world: World, referral: Referral, hospital: str) -> list[str]:
+    """Return the readers who must see the other party's step now.
+
+    A new consent takes effect at once. If access returns in another way, such as the end of a block, the gateways
+    notice it only at their daily look.
+    """
+    item, now_ms = referral.notice.item, world.model.now_ms()
+    if not (readers := _readers(world, hospital, item)):
+        referral.access_times_ms.pop(hospital, None)
+        return []
+    may_have_lost_access = bool(world.person(item.patient).states & {"recovered", "death vetoed"}) or any(
+        (block.patient, block.grantee) == (item.patient, hospital) and GENERAL in block.categories
+        for block in world.model.blocks.values()
+    )
+    access_duration_ms = now_ms - referral.access_times_ms.setdefault(hospital, now_ms)
+    return [] if may_have_lost_access and access_duration_ms <= REPEAT_MS else readers
+
+
+def _is_followed(world: World, referral: Referral) -> bool:
+    return world.model.now_ms() - referral.notice.sent_ms < FOLLOWED_MS
+
+
 def _arrived(world: World) -> dict[str, Referral]:
     return {
         marker: referral
         for marker, referral in world.state(Referrals).items()
-        if referral.has_arrived and _readers(world, referral.notice.recipient, referral.notice.item)
+        if referral.has_arrived
+        and _is_followed(world, referral)
+        and _readers(world, referral.notice.recipient, referral.notice.item)
     }
 
 
@@ -214,9 +246,13 @@ async def both_parties_see_each_step(world: World) -> None:
     """A referral arrives once the patient's consent covers the recipient, and the answer returns likewise."""
     for referral in () if world.network.faults else world.state(Referrals).values():
         notice, item = referral.notice, referral.notice.item
-        if item.author not in world.members:
+        if referral.is_news is None:
+            referral.is_news = world.model.now_ms() - notice.sent_ms < NEWS_MS_MAX
+        if item.author not in world.members or not referral.is_news or not _is_followed(world, referral):
             continue
-        if not referral.has_arrived and (readers := _readers(world, notice.recipient, item)):
+        # A clinician may have acknowledged the item before its arrival could be checked.
+        is_awaited = not referral.has_arrived and notice.recipient not in notice.closed_hospitals
+        if is_awaited and (readers := _waiting_readers(world, referral, notice.recipient)):
             await inboxes.eventually(world, partial(_missing_item, world, readers[0], item))
             referral.has_arrived = True
         is_unchecked = not (referral.is_answer_checked or referral.has_result)
@@ -225,7 +261,9 @@ async def both_parties_see_each_step(world: World) -> None:
             and referral.answered
             and referral.answered.holds
             and notice.recipient in world.members
+            # A sender whose notices the patient has stopped does not read the answer.
+            and inboxes.is_stopped(world, item.author, item.patient) is False
         ):
-            for reader in _readers(world, item.author, item)[:1]:
+            for reader in _waiting_readers(world, referral, item.author)[:1]:
                 await inboxes.eventually(world, partial(_wrong_state, world, reader, referral))
                 referral.is_answer_checked = True
