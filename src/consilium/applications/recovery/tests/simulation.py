@@ -7,6 +7,7 @@ from consilium.testkit.simulation.actions.charts import read_with_key
 from consilium.testkit.simulation.actions.consents import ConsentIds
 from consilium.testkit.simulation.actions.people import DAY_MS, independent_member
 from consilium.testkit.simulation.declarations import Action, invariant, pick, require
+from consilium.testkit.simulation.facts import note_read
 
 FREQUENCY = 0.4
 WAITING_PERIOD_MS = 3 * DAY_MS
@@ -40,6 +41,15 @@ async def use_lost_wallet(world, patient, wallet):
         await sdk.consent.grant(session, member.identity, ["TREAT"], not_after_ms=session.clock_ms + DAY_MS)
 
 
+async def complete_recovery(session, patient, key):
+    """Complete a recovery, unless the gateway of an institution that approved it has already done so."""
+    try:
+        await sdk.recovery.complete(session, patient, key)
+    except Refused as refusal:
+        if refusal.code != "recovery.unknown":
+            raise
+
+
 class _LosePhone(Action, frozen=True):
     weight = 0.5
     is_interruptible = False
@@ -60,7 +70,7 @@ class _LosePhone(Action, frozen=True):
         if not world.network.is_on_old_protocol:
             for _, _, entry in grants_of(world, self.patient):
                 entry.suspended.holds = True
-            # The model does not follow who confirms a consent that a representative gave with the lost phone.
+            # A consent that a representative gave with the lost phone is uncertain until somebody reviews it.
             for entry in world.model.consents.values():
                 if entry.representative == self.patient:
                     entry.suspended.holds = entry.suspended.holds or None
@@ -91,12 +101,7 @@ class Recover(_LosePhone, frozen=True):
         with world.attempt(False, "a recovery before its waiting period had ended"):
             await sdk.recovery.complete(hospital.session, patient, offer.key)
         await world.network.jump(WAITING_PERIOD_MS / 1_000 + 600)
-        try:
-            await sdk.recovery.complete(hospital.session, patient, offer.key)
-        except Refused as refusal:
-            # A gateway completes the recoveries that its institution has approved.
-            if refusal.code != "recovery.unknown":
-                raise
+        await complete_recovery(hospital.session, patient, offer.key)
         await world.settle()
         await sdk.recovery.recommit(world.network.session(hospital, new_wallet, patient))
         return new_wallet
@@ -118,12 +123,19 @@ class ReviewGrants(Action, frozen=True):
         session, is_confirmed = world.patient(self.patient), self.decision == "confirms"
         require(world.person(self.patient).death_attested.holds is False)
         for grant in await sdk.lost_keys.suspended(session):
-            # A consent whose acknowledgement was lost has no id in the model, so it may be this one.
+            # A consent whose acknowledgement was lost has no id in the model, so it may be this one or another one.
             entries = [
                 entry
                 for kind, grant_id, entry in grants_of(world, self.patient)
-                if kind == grant.kind and grant_id in (grant.id, None)
+                if kind == grant.kind and (grant_id == grant.id or (grant_id is None and is_confirmed))
             ]
+            entries += [
+                entry
+                for name, entry in world.model.consents.items()
+                if entry.representative == self.patient and world.state(ConsentIds).get(name) == grant.id
+            ]
+            for entry in entries:
+                note_read(entry.revoked)  # The ledger refuses the review of a consent that was just revoked.
             facts = [entry.suspended if is_confirmed else entry.revoked for entry in entries]
             with world.changing(*facts, to=not is_confirmed):
                 await sdk.lost_keys.review(session, grant, is_confirmed=is_confirmed)

@@ -1,6 +1,7 @@
 """The members remove a hospital that hands nothing over, and two of them recover one of its protected accounts."""
 
 from consilium import sdk
+from consilium.applications.recovery.tests.simulation import complete_recovery
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.testkit.simulation.actions.charts import read_with_key
@@ -66,7 +67,7 @@ class RecoverFrozenAccount(Action, frozen=True):
         await world.settle()
         await sdk.recovery.approve(second.session, patient, offer.key)
         await world.network.jump(WAITING_PERIOD_S + 600)
-        await sdk.recovery.complete(first.session, patient, offer.key)
+        await complete_recovery(first.session, patient, offer.key)
         world.wallets[self.name] = wallet
         world.person(self.name).states.add("recovered")
         await world.settle()

@@ -38,10 +38,12 @@ async def _update_linked_account(world: World, patient: str, copied_fact: Fact) 
     if not world.model.is_active(other_account):
         return
     await world.settle()
+    # During a fault, the other account's node may not have the change yet, and the client then copies nothing.
+    copied_facts = [] if world.network.faults else [copied_fact]
     links = await world.call(other_account, charts.links_in, world.wallets[other_account], world.nodes)
     # The link is a record, so an erasure may have ended it.
     if link := next((link for link in links if link.account == identity), None):
-        with world.changing(copied_fact):
+        with world.changing(*copied_facts):
             session = world.session(other_account)
             await linked_denials.keep_up(session, identity, world.wallets[patient], linked=link)
 

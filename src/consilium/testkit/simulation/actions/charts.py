@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from random import Random
 from typing import Any, Final, Self
@@ -61,6 +61,18 @@ def record_id_in(reply: Reply) -> str:
     return reply.accepted().headers["Location"].partition("/_history")[0].rpartition("/")[2]
 
 
+async def get_from_chart(
+    world: World, reader: str, patient: str, path: str, headers: Mapping[str, str] | None = None
+) -> Reply:
+    """Send a GET request. If the gateway takes it for polling of an expired chart, open the patient and repeat it."""
+    caller = world.http(reader)
+    reply = await caller.get(path, headers)
+    if reply.status == HTTPStatus.FORBIDDEN and "gateway.ended" in reply.text:
+        await caller.get(f"/fhir/Patient/{world.identity(patient).hex()}", headers)
+        reply = await caller.get(path, headers)
+    return reply
+
+
 def _must_succeed(world: World, reader: str, items: Iterable[Item]) -> Answer:
     return any(world.model.owes(reader, item) for item in items) or None
 
@@ -109,7 +121,8 @@ async def read_at_gateway(world: World, reader: str, patient: str, route: str) -
     items = [item for item in world.model.chart(patient) if kind in (item.kind, None)]
     is_complete, must_succeed = route != "$summary", _must_succeed(world, reader, items)
     with world.attempt(must_succeed, "a read"):
-        reply = await world.http(reader).get(f"/fhir/{path}{'_count=500' if is_complete else ''}")
+        page_size = "_count=500" if is_complete else ""
+        reply = await get_from_chart(world, reader, patient, f"/fhir/{path}{page_size}")
         if reply.status == HTTPStatus.FORBIDDEN and is_complete and _must_succeed(world, reader, items):
             raise Violation(DRAINED, f"{reader} was denied {patient}'s chart: {reply.text[:300]}")
         entries = [] if reply.status in WITHHELD else reply.accepted().json.get("entry", [])

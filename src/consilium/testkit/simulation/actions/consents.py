@@ -76,13 +76,11 @@ class Grant(Action, frozen=True):
         if network.protocol < CARE_VERSION_MIN or network.faults or self.grantee not in world.members:
             return
         await wait_until_visible(session.rpc)
+        if not await writing.lacks_reason(session, grantee, session.identity):
+            return
+        # The denials are fetched last, because an overlapping action may have just added one.
         consents = await consents_of(session.rpc, session.identity)
-        is_denied = any(line.effect == "deny" for line in consents)
-        if (
-            not is_denied
-            and await writing.lacks_reason(session, grantee, session.identity)
-            and not is_contended()
-        ):
+        if not any(line.effect == "deny" for line in consents) and not is_contended():
             raise Violation(NOTHING_LOST, f"{self.name} does not let {self.grantee} write confirmed records")
 
 

@@ -7,6 +7,7 @@ from typing import Final, Self
 
 from consilium.client.operations.charts import charts
 from consilium.client.operations.consent import emergency
+from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.people import clinicians, license_practitioner
 from consilium.testkit.simulation.declarations import DRAINED, Action, Violation, pick, require
 from consilium.testkit.simulation.markers import markers_in
@@ -42,7 +43,7 @@ async def _read(world: World, clinician: str, patient: str) -> None:
 
     with world.attempt(bool(owed_items()) or None, "an emergency read"):
         path = f"/fhir/Patient/{identity.hex()}/$everything?_count=500"
-        reply = await world.http(clinician).get(path, {"Purpose-Of-Use": PURPOSE})
+        reply = await get_from_chart(world, clinician, patient, path, {"Purpose-Of-Use": PURPOSE})
         chart = await world.call(clinician, charts.read_chart, world.nodes, PURPOSE, identity)
         for route, content in ((f"$everything (status {reply.status})", reply.body), ("read_chart", chart)):
             markers = markers_in(content)

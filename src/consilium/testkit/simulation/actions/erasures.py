@@ -16,7 +16,7 @@ from consilium.storage.schema import ENVELOPE
 from consilium.testkit.simulation import backups, remains
 from consilium.testkit.simulation.actions import operations
 from consilium.testkit.simulation.actions.charts import diagnosis
-from consilium.testkit.simulation.actions.consents import compartment_of
+from consilium.testkit.simulation.actions.consents import CATEGORY_CODES, compartment_of
 from consilium.testkit.simulation.actions.people import DAY_MS, clinicians
 from consilium.testkit.simulation.declarations import (
     ERASED,
@@ -121,7 +121,11 @@ class EraseCategory(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         items = [item for patient in world.model.patients for item in world.model.chart(patient)]
-        item = pick(rng, [item for item in items if item.category != GENERAL and _is_erasable(world, item)])
+        # A scanned letter or a video may be labelled `restricted`, which names no category.
+        categories = CATEGORY_CODES.keys() - {GENERAL}
+        item = pick(
+            rng, [item for item in items if item.category in categories and _is_erasable(world, item)]
+        )
         require(not world.network.faults)
         return cls(item.patient, item.category)
 

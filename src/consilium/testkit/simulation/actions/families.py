@@ -120,7 +120,8 @@ class ComeOfAge(Action, frozen=True):
     async def run(self, world: World) -> None:
         require(not world.network.faults and world.model.is_active(self.patient))
         require(world.state(Birthdays).pop(self.patient, None))
-        grants = (*_appointments(world), *world.model.consents.values())  # Her parent has held the wallet.
+        # Her parent has held the wallet, so the claim ends everything that it has granted.
+        grants = (*_appointments(world), *world.model.executors, *world.model.consents.values())
         with world.changing(*(entry.revoked for entry in grants if entry.patient == self.patient)):
             await claim_account(world, self.patient)
         world.person(self.patient).states ^= {MINOR, "came of age"}
@@ -246,6 +247,7 @@ class ShareAsRepresentative(Action, frozen=True):
         with world.attempt(is_allowed, "a representative's consent"), world.changing(entry.granted):
             consent_id, _ = await consent.grant_provisions(session, [permit], patient=patient)
             world.state(ConsentIds)[self.name] = consent_id
+            world.model.consents[self.name] = entry  # An overlapping action may have lifted a block.
 
 
 @invariant("end")

@@ -7,6 +7,7 @@ from random import Random
 from typing import Final, Self
 
 from consilium.gateway.gate.ledger_limits import FRESH_MS
+from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.inputs import register_number
 from consilium.testkit.simulation.actions.people import chart_readers, hospitals
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Action, Violation, pick, require
@@ -19,10 +20,9 @@ PAGE_RECORDS: Final = 500
 
 
 async def _read_chart(world: World, reader: str, account: str) -> bytes:
-    """Return a whole chart. The address changes with each merge, because a gateway refuses what looks like polling."""
-    page_size = PAGE_RECORDS - sum(1 + merge.is_undone for merge in world.model.merges)
-    path = f"/fhir/Patient/{world.identity(account).hex()}/$everything?_count={page_size}"
-    return (await world.http(reader).get(path)).body
+    """Return a whole chart."""
+    path = f"/fhir/Patient/{world.identity(account).hex()}/$everything?_count={PAGE_RECORDS}"
+    return (await get_from_chart(world, reader, account, path)).body
 
 
 async def _read_separated(world: World, reader: str, account: str, other_account: str) -> None:
