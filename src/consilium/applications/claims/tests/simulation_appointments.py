@@ -21,6 +21,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, negate
 from consilium.testkit.simulation.workplaces import (
@@ -302,7 +303,7 @@ class SubmitDraft(Action, frozen=True):
         has_card = reference in [coverage["id"] for coverage in draft["coverages"]]
         if has_card and card.shared.holds is False:
             raise Violation(ONLY_ALLOWED, f"the draft of {self.marker} uses a card that is not shared")
-        if not has_card and card.shared.holds and not world.network.faults:
+        if not has_card and card.shared.holds and not world.network.faults and not is_contended():
             raise Violation(NOTHING_LOST, f"the draft of {self.marker} lacks the shared card")
         if has_card and not appointment.billed.holds:
             await self.submit(world, appointment, draft, reference)

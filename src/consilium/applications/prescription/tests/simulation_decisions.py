@@ -158,6 +158,9 @@ class Treat(Action, frozen=True):
         hospital = world.institution(self.patient).name
         prescriber = employee(hospital, "prescriber")
         caller, account = world.http(prescriber), world.identity(self.patient)
+        # An enrolment is a basis for writing for only a year, and every list ignores an unconfirmed order.
+        session = caller.institution.session
+        require(not await sdk.writing.lacks_reason(session, session.identity, account))
         item = world.add_item(
             Item(self.marker, self.patient, hospital, "MedicationRequest", writer=prescriber)
         )

@@ -1,7 +1,7 @@
 """A prescription is filed in the chart, reaches its patient, is ordered from a pharmacy, dispensed and refilled."""
 
 import secrets
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 
@@ -11,6 +11,7 @@ from consilium.applications.prescription.model.delivery import reference_of
 from consilium.applications.prescription.tests import simulation as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters
 from consilium.applications.prescription.tests.simulation import Prescription, Prescriptions, find
+from consilium.contracts.writing.reasons import REASON_MS
 from consilium.testkit.simulation.actions.filing import (
     SecretCodes,
     filing,
@@ -30,7 +31,7 @@ from consilium.testkit.simulation.declarations import (
 )
 from consilium.testkit.simulation.facts import is_contended
 from consilium.testkit.simulation.markers import markers_in, new_marker
-from consilium.testkit.simulation.model import GENERAL, Fact, Item, all_of, negate
+from consilium.testkit.simulation.model import GENERAL, Fact, Item, all_of, any_of, negate
 from consilium.testkit.simulation.workplaces import (
     FIRST_ITEM_CHANCE,
     SetUp,
@@ -82,7 +83,6 @@ async def prescribe(world, patient, hospital, category, marker, request, **optio
     prescriber, now_ms = employee(hospital, "prescriber"), world.model.now_ms()
     item = register_item(world, marker, patient, hospital, "prescription", category, readers_of(hospital))
     request = request | {"dosageInstruction": [{"text": marker}]}
-    is_open = all_of(category == GENERAL, negate(has_declined(world, patient, hospital, "medications")))
     with (
         filing(world, item, "MedicationRequest") as entry,
         attempt_use(item.stored, may_work_on(world, prescriber, item), "a prescription"),
@@ -90,16 +90,48 @@ async def prescribe(world, patient, hospital, category, marker, request, **optio
         body = parameters(request=request, **{"chart": True, **options})
         task, token = await prescriptions.issue(world, hospital, body)
         world.state(Prescriptions)[marker] = Prescription(item, request, now_ms, task, token)
-        world.state(GuardianAccess)[marker] = is_open
+        is_declined = has_declined(world, patient, hospital, "medications")
+        world.state(GuardianAccess)[marker] = all_of(category == GENERAL, negate(is_declined))
         world.state(SecretCodes).update((token, slips.read(token).view.code))
     await read_as_colleague(world, prescriber, entry)
+
+
+@contextmanager
+def changing_dosage(world, original, hospital, marker):
+    """End a prescription if the block issues its copy at the same hospital, because each copy has another dosage.
+
+    A prescription that a pharmacy holds is only suspended, which the model treats as uncertain.
+    """
+    if hospital != original.item.author or original.cancelled.holds:
+        yield
+        return
+
+    def can_be_ended():
+        is_held = any_of(reservation.holds for reservation in original.held_by.values())
+        return all_of(negate(is_held), may_work_on(world, employee(hospital, "prescriber"), original.item))
+
+    could_be_ended, original.cancelled.holds = can_be_ended(), None
+    yield
+    if marker in world.state(Prescriptions) and could_be_ended and can_be_ended():
+        original.cancelled.holds = True
+
+
+async def had_basis(world, session, entry):
+    """Return whether an entry's author certainly had a basis for writing it. An enrolment is one for a year."""
+    enrolled_ms = (await session.identity_of(world.identity(entry.patient))).since_ms
+    is_recent = world.model.is_before(enrolled_ms + REASON_MS)
+    return entry.author == world.person(entry.patient).institution and is_recent
 
 
 def may_receive_code(world, reader, item):
     """The patient receives every code, and a guardian those of the prescriptions that the chart would show."""
     model = world.model
+    is_guardian = model.represents(reader, item.patient, as_guardian=True)
+    if world.network.is_on_old_protocol:  # A block suspends a guardian only from protocol version 7.
+        is_appointed = model.covers(model.guardians, item.patient, reader)
+        is_guardian = is_guardian or all_of(is_appointed, negate(model.is_dead(reader)), None)
     as_guardian = all_of(
-        model.represents(reader, item.patient, as_guardian=True),
+        is_guardian,
         world.state(GuardianAccess).get(item.marker),
         negate(has_declined(world, item.patient, item.author, "medications")),
     )
@@ -207,14 +239,18 @@ class Refill(Action, frozen=True):
         query = {"patient": patient_id, "order": f"MedicationRequest/{orders[0]['id']}"}
         reply = await caller.post(f"{APP}/refills", query)
         # An order is unconfirmed, and cannot be refilled, if its author had no basis for writing to the chart.
-        if reply.status == HTTPStatus.NOT_FOUND and entry.author != world.person(entry.patient).institution:
+        session = caller.institution.session
+        if reply.status == HTTPStatus.NOT_FOUND and not await had_basis(world, session, entry):
             return
         if markers_in(reply.accepted().body) != {self.original}:
             raise Violation(NOTHING_LOST, f"the refill is not a copy of {self.original}")
         request = reply.json["parameters"]["parameter"][0]["resource"]
         request["identifier"] = [{"system": "https://practice.example/orders", "value": secrets.token_hex(4)}]
         options = {"not-duplicate": "This is a refill."}
-        await prescribe(world, entry.patient, self.hospital, entry.category, self.marker, request, **options)
+        with changing_dosage(world, world.state(Prescriptions)[self.original], self.hospital, self.marker):
+            await prescribe(
+                world, entry.patient, self.hospital, entry.category, self.marker, request, **options
+            )
 
 
 class ReadInbox(Action, frozen=True):
