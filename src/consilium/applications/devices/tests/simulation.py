@@ -103,7 +103,7 @@ async def check_trend(world, patient):
             raise Violation(ONLY_ALLOWED, f"{patient}'s trend {values} has a reading that is not theirs")
         for value, reading in readings.items():
             if (
-                is_allowed
+                may_see(world, patient)  # An erasure may have overlapped the request.
                 and reading.patient == patient
                 and world.model.is_before(reading.time_ms + TREND_MS)
             ):
@@ -171,7 +171,17 @@ class Assign(Action, frozen=True):
 
     async def run(self, world):
         require(Open.has_run(world) and world.model.is_active(self.patient) and may_see(world, self.patient))
-        patients, nurse = world.state(Ward).patients, world.http(NURSE)
+        ward, nurse = world.state(Ward), world.http(NURSE)
+        # After a clock has been set back, the change would be backdated, and would move earlier readings.
+        times_ms = [ward.assigned_ms, *(reading.time_ms for reading in ward.readings.values())]
+        require(clinic_time_ms(world) > max(times_ms))
+        try:
+            await self._reassign(world, nurse)
+        finally:
+            ward.assigned_ms = clinic_time_ms(world)
+
+    async def _reassign(self, world, nurse):
+        patients = world.state(Ward).patients
         previous_patient, patients[self.serial] = patients[self.serial], None
         if previous_patient != "":
             is_assigned = previous_patient and world.model.is_active(previous_patient)
@@ -184,7 +194,7 @@ class Assign(Action, frozen=True):
             "is_cleared": True,
         }
         (await nurse.post(f"{APP}/assignments", assignment)).accepted()
-        patients[self.serial], world.state(Ward).assigned_ms = self.patient, clinic_time_ms(world)
+        patients[self.serial] = self.patient
 
 
 class Measure(Action, frozen=True):

@@ -9,6 +9,8 @@ from http import HTTPStatus
 from consilium import sdk
 from consilium.applications.genomes.demo import data, sample
 from consilium.applications.genomes.formats import libraries
+from consilium.client import lacks_reason
+from consilium.contracts.writing.reasons import REASON_MS
 from consilium.testkit.simulation.actions import research
 from consilium.testkit.simulation.actions.consents import ConsentIds
 from consilium.testkit.simulation.actions.people import DAY_MS, clinicians, hire, hospitals
@@ -22,6 +24,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.loop import BEGINS_S
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import Item, all_of, any_of, negate
 
@@ -69,7 +72,9 @@ async def read_genome(world, reader, patient):
     """Read through htsget as the geneticist, and with the person's own key otherwise."""
     identity, route = world.identity(patient), "read_genomes"
     is_owed = any(world.model.owes(reader, item) for item in world.state(Genomes)[patient])
-    with world.attempt(is_owed or None, "a read"):
+    # The ledger refuses every request by the staff of a hospital that has left.
+    has_left = world.person(reader).is_staff and world.person(reader).institution not in world.members
+    with world.attempt((is_owed and not has_left) or None, "a read"):
         if reader == GENETICIST:
             reply = await world.http(reader).get(f"/apps/genomes/variants/{identity.hex()}")
             content, route = b"" if reply.status == HTTPStatus.NOT_FOUND else reply.accepted().body, "htsget"
@@ -110,6 +115,16 @@ class Import(Attempt, frozen=True):
     @property
     def markers(self):
         return dict(zip(VARIANT_IDS, (self.first, self.second, self.third), strict=True))
+
+    async def run(self, world):
+        model = world.model
+        # An enrolment lets a hospital write for one year, and the model does not know the other reasons to write.
+        if not model.is_before(BEGINS_S * 1_000 + REASON_MS):
+            # An overlapping revocation or block may end the reason, so the action depends on these provisions.
+            model.covers((*model.consents.values(), *model.blocks.values()), self.patient, self.actor)
+            session = world.institution(self.actor).session
+            require(not await lacks_reason(session, session.identity, world.identity(self.patient)))
+        await super().run(world)
 
     def changes(self, world):
         require(world.model.is_active(self.patient))

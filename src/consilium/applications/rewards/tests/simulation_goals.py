@@ -1,7 +1,7 @@
 """Patients collect a statin at any hospital, prescribers measure their adherence, and North rewards it."""
 
 from collections import defaultdict
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 from consilium import sdk
 from consilium.appkit import hooks
@@ -20,6 +20,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
+from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Fact, Item
 from consilium.testkit.simulation.workplaces import WITHHELD, SetUp, employ, employee, today
@@ -37,6 +38,11 @@ class Programme:
         self.fill_days = {}
         self.opted_in = defaultdict(Fact)
         self.members, self.vouchers = {}, {}
+
+
+def clock_error_s():
+    """Return how far the clock of the clinic's gateway is ahead."""
+    return simulated_loop().clock_errors_s.get(f"{CLINIC}'s gateway", 0)
 
 
 def fills_of(world, patient):
@@ -152,6 +158,8 @@ class Measure(Action, frozen=True):
         has_consent = world.model.allows(PRESCRIBER, any_dispense)
         if reply.status in WITHHELD and not has_consent:
             return
+        if reply.status in WITHHELD and world.person(self.patient).erased.holds is not False:
+            return
         report, fills = reply.accepted().json, fills_of(world, self.patient)
         statins = next((entry for entry in report["medications"] if entry["medication"] == "statins"), None)
         if has_consent is False and (
@@ -163,9 +171,8 @@ class Measure(Action, frozen=True):
         readable_count = sum(world.model.allows(PRESCRIBER, fill) is not False for fill in fills)
         if statins and len(statins["dispenses"]) > readable_count:
             raise Violation(ONLY_ALLOWED, f"{self.patient}'s adherence names a hidden dispense")
-        expected = covered_days(
-            [world.state(Programme).fill_days[fill.marker] for fill in fills], today(world)
-        )
+        last_day = datetime.fromtimestamp(world.model.now_ms() / 1_000 + clock_error_s(), UTC).date()
+        expected = covered_days([world.state(Programme).fill_days[fill.marker] for fill in fills], last_day)
         if has_consent and report["unknown_reason"]:
             raise Violation(
                 NOTHING_LOST, f"{self.patient}'s adherence is unknown despite a consent: {report}"
@@ -209,7 +216,8 @@ class Collect(Action, frozen=True):
         programme, clinic = world.state(Programme), world.identity(CLINIC)
         require(not world.network.faults and programme.opted_in[self.patient].holds)
         status = await sdk.rewards.goal_status(world.patient(self.patient), clinic)
-        await world.network.jump(max(require(status.next_check_ms) - world.model.now_ms(), 0) / 1_000 + 1)
+        wait_s = (require(status.next_check_ms) - world.model.now_ms()) / 1_000 + max(-clock_error_s(), 0)
+        await world.network.jump(max(wait_s, 0) + 1)
         await world.network.pause(checks.INTERVAL_S + 10)
         await world.settle()
         status = await sdk.rewards.goal_status(world.patient(self.patient), clinic)

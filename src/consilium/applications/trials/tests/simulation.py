@@ -18,6 +18,7 @@ from consilium.testkit.simulation.model import Fact, Item, all_of, any_of, negat
 FREQUENCY = 0.2
 SITE, STATISTICIAN, COMMITTEE, SPONSOR = "North", "South", "East", "West"
 """The statistician is also the pharmacy, the emergency service and the monitoring committee."""
+DATA_READERS = (SITE, STATISTICIAN, SPONSOR)
 RECONSENT_MS = 10 * DAY_MS
 
 
@@ -320,12 +321,14 @@ class ReadData(Attempt, frozen=True):
         has_data = any_of(
             all_of(item.stored.holds, trial.submitted[item.marker].holds) for item in trial.entries
         )
-        return self.actor != COMMITTEE or negate(has_data)
+        # An interrupted submission may have committed a batch whose content only the next submission stores.
+        is_complete = all(fact.holds is not None for fact in trial.submitted.values())
+        return all_of(self.actor in DATA_READERS or negate(has_data), is_complete or None)
 
     async def perform(self, world, session):
         trial = trial_in(world)
         markers = markers_in(await data_entry.read(session, trial.id, world.identity(SITE)))
-        for item in trial.entries if self.actor != COMMITTEE else ():
+        for item in trial.entries if self.actor in DATA_READERS else ():
             if item.stored.holds and trial.submitted[item.marker].holds and item.marker not in markers:
                 raise Violation(NOTHING_LOST, f"{self.actor} did not receive the trial entry {item.marker}")
 
