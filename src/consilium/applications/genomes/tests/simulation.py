@@ -72,9 +72,7 @@ async def read_genome(world, reader, patient):
     """Read through htsget as the geneticist, and with the person's own key otherwise."""
     identity, route = world.identity(patient), "read_genomes"
     is_owed = any(world.model.owes(reader, item) for item in world.state(Genomes)[patient])
-    # The ledger refuses every request by the staff of a hospital that has left.
-    has_left = world.person(reader).is_staff and world.person(reader).institution not in world.members
-    with world.attempt((is_owed and not has_left) or None, "a read"):
+    with world.attempt(is_owed or None, "a read"):
         if reader == GENETICIST:
             reply = await world.http(reader).get(f"/apps/genomes/variants/{identity.hex()}")
             content, route = b"" if reply.status == HTTPStatus.NOT_FOUND else reply.accepted().body, "htsget"
