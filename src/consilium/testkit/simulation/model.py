@@ -213,6 +213,9 @@ class Model:
     def has_merged_block(self, patient: str, reader: Person) -> bool:
         """Return whether a merged account may block a staff member or their employer. Only gateways apply it."""
         accounts = self.merged_with(patient, reader.institution)
+        for account in accounts:
+            note_read((account, reader.name))
+            note_read((account, reader.institution))
         return any(
             block.patient in accounts
             and block.grantee in (reader.name, reader.institution)

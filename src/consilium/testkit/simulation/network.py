@@ -297,8 +297,7 @@ class Network:
         await asyncio.gather(
             *(member.start_gateway() for member in self.members if member.gateway is not None)
         )
-        if problem := await HEALTH_POLL.poll(self._gateway_problem, lambda problem: not problem):
-            raise Violation(DRAINED, f"the gateways did not become healthy: {problem}")
+        await self._wait_for_gateways()
         self.is_healing = False
 
     async def settle(self) -> None:
@@ -313,6 +312,8 @@ class Network:
     async def pause(self, seconds: float) -> None:
         """Let the processes' background work run for a while."""
         await simulated_loop().hurry(seconds)
+        if seconds > RELOAD_S:
+            await self._wait_for_gateways()
 
     async def jump(self, seconds: float) -> None:
         """Advance the clocks. If no fault is in effect, wait until every node has a block with the new time."""
@@ -323,6 +324,7 @@ class Network:
         if not self.faults:
             async with asyncio.timeout(JUMP_TIMEOUT_S):
                 await reach([member.session for member in self.members], time_ms)
+            await self._wait_for_gateways()
 
     async def _is_level(self) -> bool:
         if self.faults:
@@ -340,9 +342,18 @@ class Network:
                 return f"{member.name}: {status['reason']}"
         return ""
 
+    async def _wait_for_gateways(self) -> None:
+        """Wait until every gateway is healthy, unless a fault begins.
+
+        A partition or a jump can fail a gateway's check of the network. Until its next check, the gateway withholds
+        other institutions' records.
+        """
+        if problem := await HEALTH_POLL.poll(self._gateway_problem, lambda problem: not problem):
+            raise Violation(DRAINED, f"the gateways did not become healthy: {problem}")
+
     async def _gateway_problem(self) -> str:
         for member in self.members:
-            if member.has_gateway:
+            if member.has_gateway and not self.faults:
                 async with self.http.get(f"{member.gateway_url}/health") as response:
                     if not response.ok:
                         return f"{member.name}: {await response.text()}"

@@ -2,8 +2,10 @@
 
 from consilium import sdk
 from consilium.applications.recovery.tests.simulation import complete_recovery
+from consilium.client.certified_state import CertifiedState
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
+from consilium.contracts.records.reassignment import custody_of
 from consilium.testkit.simulation.actions.charts import read_with_key
 from consilium.testkit.simulation.actions.filing import wait_for_batches
 from consilium.testkit.simulation.actions.inputs import admit_patient
@@ -51,13 +53,17 @@ class RecoverFrozenAccount(Action, frozen=True):
         await wait_for_batches(world)
         await finish_repair(world)
         hospital.has_left = True
-        first, second, *_ = world.network.members
         await decide(world, "--remove-validator", (await hospital.rpc.status())["node_id"])
         await world.network.pause(RELOAD_S)
         await hospital.stop()
         await finish_repair(world)
 
         session = world.session(self.name)
+        # Only a custodian can propose the recovery, and with five members not everybody is one.
+        custodians, _ = await CertifiedState(session.rpc).judge(lambda state: custody_of(state, patient))
+        first, second, *_ = sorted(
+            world.network.members, key=lambda member: member.identity not in custodians
+        )
         grant = sdk.consent.grant(session, first.identity, ["TREAT"], not_after_ms=session.clock_ms + DAY_MS)
         await expect_refusal(grant, "managed.frozen", "a removed member acted as its patient")
 

@@ -9,7 +9,7 @@ from typing import Final, Self
 
 from consilium.client.operations.charts import charts
 from consilium.client.operations.consent import filing as choices
-from consilium.testkit.simulation.actions.charts import WITHHELD
+from consilium.testkit.simulation.actions.charts import WITHHELD, get_from_chart
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
     ONLY_ALLOWED,
@@ -99,7 +99,7 @@ def filing(world: World, source: Item, resource_type: str) -> Iterator[Item]:
 async def read_as_colleague(world: World, reader: str, entry: Item) -> None:
     """Check that a clinician of the filing institution finds an entry, even before its batch."""
     path = f"/fhir/{entry.kind}?patient={world.identity(entry.patient).hex()}&_count=500"
-    reply = await world.http(reader).get(path)
+    reply = await get_from_chart(world, reader, entry.patient, path)
     if reply.status not in WITHHELD:
         reply.accepted()
     is_owed = world.model.allows(reader, entry) and not world.network.faults and not is_disturbed()
@@ -123,10 +123,9 @@ async def check_chart(world: World, patient: str) -> None:
 
 
 async def wait_for_batches(world: World) -> None:
-    """Let the batch delay pass, if an application may have filed something."""
-    if entries(world):
-        await world.network.jump(DELAY_MS / 1_000)
-        await _let_gateways_record(world)
+    """Let the batch delay pass. Some applications file entries that the model does not list."""
+    await world.network.jump(DELAY_MS / 1_000)
+    await _let_gateways_record(world)
 
 
 async def _let_gateways_record(world: World) -> None:
@@ -208,7 +207,8 @@ async def an_entry_is_recorded_within_the_delay(world: World) -> None:
 @invariant("end")
 async def the_charts_have_the_filed_entries(world: World) -> None:
     """Every patient with an entry reads the chart after the last batch."""
-    await wait_for_batches(world)
+    if entries(world):
+        await wait_for_batches(world)
     for patient in dict.fromkeys(entry.patient for entry in entries(world)):
         if world.model.is_active(patient):
             await check_chart(world, patient)

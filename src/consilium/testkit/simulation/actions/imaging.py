@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from random import Random
 from typing import Final, Self
 
-from consilium.testkit.simulation.actions.charts import DIAGNOSES, WITHHELD
+from consilium.testkit.simulation.actions.charts import DIAGNOSES, WITHHELD, get_from_chart
 from consilium.testkit.simulation.actions.inputs import register_number
 from consilium.testkit.simulation.actions.people import chart_readers, clinicians
 from consilium.testkit.simulation.declarations import (
@@ -88,7 +88,7 @@ class RetrieveStudy(Action, frozen=True):
         item = world.model.items[self.marker]
         path = f"/dicomweb/studies/{uid}?PatientID={world.identity(item.patient).hex()}"
         with world.attempt(world.model.owes(self.reader, item) or None, "a retrieval"):
-            reply = await world.http(self.reader).get(path, AS_STORED)
+            reply = await get_from_chart(world, self.reader, item.patient, path, AS_STORED)
             if reply.status not in WITHHELD:
                 reply.accepted()
             if world.must_deliver(self.reader, item) and any(reply.body.count(file) != 1 for file in files):

@@ -9,7 +9,7 @@ from typing import Final, Self
 from consilium.contracts.network.key_switch import OWN_SPACING_MS, SPACING_MS
 from consilium.database.layout import was_created
 from consilium.ingest.backlog import backlog_of
-from consilium.testkit.simulation.actions.filing import DELAY_MS, RELEASE_S
+from consilium.testkit.simulation.actions.filing import wait_for_batches
 from consilium.testkit.simulation.approvals import approve_proposal, resume_after_approvals
 from consilium.testkit.simulation.backups import (
     Backups,
@@ -197,9 +197,7 @@ class Leave(_Procedure, frozen=True):
         # The command refuses to start while a review item is open, or while a chart entry waits for its batch.
         config = institution.config()
         require(not (was_created(config) and backlog_of(config).review.open))
-        await world.network.jump(DELAY_MS / 1_000)
-        await world.network.pause(RELEASE_S)
-        await world.settle()
+        await wait_for_batches(world)
         successor, handover = world.institution(SUCCESSOR), str(world.network.folder / "handover")
         voters = [member for member in world.network.members if member is not institution]
         options = ("--to", successor.identity.hex(), "--out", handover, "--yes")
