@@ -542,7 +542,6 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
             )
             await book.save_batch(batch)
         entries = book.entries[submitted_count : batch.entries]
-        await _log_batch(session, which, reader_ids, book.accounts_of(entry.participant for entry in entries))
         body = data.Record(
             trial=which,
             number=batch_number,
@@ -551,6 +550,9 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
             root=audit_trail.root(entries),
             sealed=letter_digest(batch.sealed),
         )
+        if accounts := book.accounts_of(entry.participant for entry in entries):
+            await _dry_run(session, "record", body)  # A refused batch must not appear in a patient's log.
+            await _log_batch(session, which, reader_ids, accounts)
         data_key = which + session.identity + number_key(batch_number)
         transactions.append(
             await _submit_with_private_data(session, "record", body, data.DATA_LETTER, data_key, batch.sealed)
