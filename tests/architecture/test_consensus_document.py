@@ -80,7 +80,7 @@ def shown() -> dict[str, list[str]]:
     """By section of the document, the scenarios that the rules' table names."""
     page = (SCENARIOS / "README.md").read_text(encoding="utf-8")
     found: dict[str, list[str]] = {}
-    for title, cell in re.findall(r"^\| ([A-Z][^|]+?) \| [^|]+ \| ([^|]+) \|$", page, re.MULTILINE):
+    for title, cell in re.findall(r"^\| ([A-Z][^|]+?) \| (`[^|]+) \|$", page, re.MULTILINE):
         found.setdefault(title, []).extend(re.findall(r"`(\w+)`", cell))
     return found
 
