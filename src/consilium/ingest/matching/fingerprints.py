@@ -194,6 +194,10 @@ class Fingerprinter:
             return fingerprint._replace(source=original_hash, essence=original_hash)
         return self.converted(fingerprint, resource, b"") if key_hash else fingerprint
 
+    def original(self, content: bytes) -> bytes:
+        """Return the hash of a source message or document without its line ends and framing, or empty bytes."""
+        return self.mark("original", _unframed(content))
+
     def rewritten(
         self, fingerprint: RecordFingerprint, header: HeaderFields, raw: bytes
     ) -> RecordFingerprint:
@@ -358,7 +362,11 @@ def _original_text(resource: Mapping[str, Any]) -> str:
     """Return the source message or document that a DocumentReference holds, without its line ends and framing. Return
     an empty string for any other resource.
     """
-    lines = original_bytes(resource).strip(b"\x0b\x1c\r\n").splitlines()
+    return _unframed(original_bytes(resource))
+
+
+def _unframed(content: bytes) -> str:
+    lines = content.strip(b"\x0b\x1c\r\n").splitlines()
     return b"\n".join(filter(None, lines)).decode("latin-1")
 
 

@@ -95,6 +95,7 @@ class HeldParts:
                 description = review_item.description
                 if (
                     _KEY in description.context
+                    and description.format == CHANGES  # An erasure may have deleted the original.
                     and description.code.startswith(RETRIED_CODE_PREFIXES)
                     and not (description.revision or description.assigned)
                 ):

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction
+from consilium.database import Database, DatabaseTransaction
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import MERGE, NO_ORIGINAL, NOT_RECORDED, Description, State
 from consilium.ingest.review.tables import (
@@ -30,16 +30,21 @@ NOTICE: Final = (
 )
 
 
-@SCHEMA.before_erasure
-def erase_items(transaction: DatabaseTransaction, identity: bytes) -> None:
-    """Delete every item that concerns a patient, and prevent new ones. It is idempotent."""
-    database = transaction.database
+def link_hashes_of(database: Database, identity: bytes) -> set[bytes]:
+    """Return the keyed hashes that link items to a patient's account and record numbers."""
     link_hashes = {account_mark(database, identity)}
     if database.keys.of_patient(database.patient_ref(identity)) is not None:
         known_patient = IntakeJournal(database, is_prepared=True).find_person(identity)
         link_hashes.update(
             number_mark(database, key) for key in (known_patient.keys if known_patient else ())
         )
+    return link_hashes
+
+
+@SCHEMA.before_erasure
+def erase_items(transaction: DatabaseTransaction, identity: bytes) -> None:
+    """Delete every item that concerns a patient, and prevent new ones. It is idempotent."""
+    link_hashes = link_hashes_of(transaction.database, identity)
     transaction.insert_new(ERASED, [{"mark": link_hash} for link_hash in sorted(link_hashes)])
     linked_numbers_query = sa.select(LINKS.c.number).where(LINKS.c.mark.in_(link_hashes))
     for page in transaction.pages(ITEMS, ITEMS.c.number.in_(linked_numbers_query)):
