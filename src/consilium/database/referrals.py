@@ -68,7 +68,7 @@ class Referral(msgspec.Struct, frozen=True):
         peer: The other party.
         records: The records that belong to it, or that the peer has named.
         versions: What the records that were read say.
-        withheld: The other party's records that were requested in vain. They are requested again after a new consent.
+        withheld: The other party's records that were requested in vain. They are requested again if access changes.
         is_waiting: Whether the patient has yet to let the recipient read the request.
         shared: The own records that the last notice to the peer named.
         notified_ms: When that notice was due.

@@ -17,7 +17,7 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.rpc import EventAt
 from consilium.client.rpc.patient_requests import NOTICE_RECORDS_MAX
 from consilium.client.session import Session
-from consilium.contracts.access import consent, treatment
+from consilium.contracts.access import consent, death, delegation, lost_keys, treatment
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
@@ -52,7 +52,17 @@ from consilium.runtime.transient_errors import is_node_error
 UNKNOWN_RECORDS_MAX: Final = 256
 """A larger bundle that the import journal does not know is a bulk load, and its records are not decrypted."""
 BATCH_NOTICES: Final = 100
-_ACCESS_KINDS: Final = (consent.GRANTED.name, treatment.ATTESTED.name)
+_ACCESS_KINDS: Final = (
+    consent.GRANTED.name,
+    consent.REVOKED.name,  # A block is a consent that denies.
+    delegation.PASSED_ON.name,
+    treatment.ATTESTED.name,
+    lost_keys.REVIEWED.name,
+    death.VETOED.name,
+    death.REVERSED.name,
+    identity.STATUS_CHANGED.name,
+)
+"""The events that can give access to the patient who is their first subject, or give it back."""
 _KINDS: Final = (records.COMPLETED.name, corrections.CORRECTED.name, *_ACCESS_KINDS)
 _REQUEST: Final = re.compile(r"ServiceRequest/([0-9a-f]{32})")
 

@@ -71,15 +71,17 @@ def _readers(world: World, hospital: str, item: Item) -> list[str]:
 def _waiting_readers(world: World, referral: Referral, hospital: str) -> list[str]:
     """Return the readers who must see the other party's step now.
 
-    A new consent takes effect at once. If access returns in another way, such as the end of a block, the gateways
-    notice it only at their daily look.
+    A new or confirmed consent and a lifted block take effect at once. The gateways notice that a block has expired
+    only at their daily look, and they may also take that long after a vetoed death.
     """
     item, now_ms = referral.notice.item, world.model.now_ms()
     if not (readers := _readers(world, hospital, item)):
         referral.access_times_ms.pop(hospital, None)
         return []
-    may_have_lost_access = bool(world.person(item.patient).states & {"recovered", "death vetoed"}) or any(
-        (block.patient, block.grantee) == (item.patient, hospital) and GENERAL in block.categories
+    may_have_lost_access = "death vetoed" in world.person(item.patient).states or any(
+        (block.patient, block.grantee) == (item.patient, hospital)
+        and GENERAL in block.categories
+        and not block.revoked.holds
         for block in world.model.blocks.values()
     )
     access_duration_ms = now_ms - referral.access_times_ms.setdefault(hospital, now_ms)
