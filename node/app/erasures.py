@@ -17,8 +17,7 @@ from consilium.database import (
     referrals,
 )
 from consilium.gateway.writes.store import WriteStore
-from consilium.ingest import identity_erasure
-from consilium.ingest.review import record_erasure
+from consilium.ingest import identity_erasure, review_erasure
 from consilium.node.app.retention_expiry import retention_ends
 from consilium.storage.chain import ChainStore
 
@@ -57,7 +56,7 @@ def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
 
     WriteStore(database).erase_versions(patient, is_erased)
     if database.wallet is not None:
-        record_erasure.erase_copies(database, database.wallet.root, patient, is_erased)
+        review_erasure.erase_copies(database, database.wallet.root, patient, is_erased)
     stores = (care_relationships, following, imaging, inbox, recorded_deaths, referrals)
     for store in stores:
         database.prepare(store.SCHEMA)

@@ -9,7 +9,7 @@ from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerpr
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.contents import Item, Share
 from consilium.ingest.queue.held_parts import KEY_ERASED, HeldParts
-from consilium.ingest.review import items, record_erasure
+from consilium.ingest.review import items
 from consilium.ingest.review.bundles import encode_changes
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
@@ -39,7 +39,7 @@ def hold(queue, original, **changes):
 
 def erase(queue, record_id=ERASED):
     for _ in range(2):
-        record_erasure.erase_copies(queue.database, ROOT, NORA, record_id.__eq__)
+        review_erasure.erase_copies(queue.database, ROOT, NORA, record_id.__eq__)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_only_the_item_with_the_erased_record_becomes_a_notice(queue, original_f
     erase(queue)
     notice = queue.get(item_number)
     assert (notice.state, notice.size, notice.description.format) == (State.OPEN, 0, items.NO_ORIGINAL)
-    assert (notice.description.message, notice.description.details) == (record_erasure.NOTICE, ())
+    assert (notice.description.message, notice.description.details) == (review_erasure.NOTICE, ())
     assert queue.original(other_number) == OTHER_MESSAGE
     assert hold(queue, original, format=original_format) == item_number
     assert len(stored_originals(queue.database)) == 1
@@ -106,4 +106,4 @@ def test_a_merge_and_a_correction_request_can_still_be_decided(queue):
     assert stored_originals(queue.database) == []
     assert queue.get(merge_number).description.context == {"assertion": "one"}
     request = queue.get(request_number).description
-    assert (request.label, request.context) == (record_erasure.ERASED_TITLE, {"record": ERASED.hex()})
+    assert (request.label, request.context) == (review_erasure.ERASED_TITLE, {"record": ERASED.hex()})
