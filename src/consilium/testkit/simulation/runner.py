@@ -169,6 +169,8 @@ class _Run:
             self._print_log()
 
     async def _live(self, world: World, story: Iterator[Round]) -> None:
+        has_ended = False
+
         async def play_next() -> None:
             nonlocal has_ended
             if (next_round := next(story, None)) is None:
@@ -176,7 +178,6 @@ class _Run:
             else:
                 await self._play(world, next_round)
 
-        has_ended = False
         while not self._violations and not has_ended:
             await self._guarded(play_next(), NO_ERRORS)
             await self._check(world, "step")
