@@ -121,7 +121,7 @@ READINGS: Final = SCHEMA.table(
     _partial_index("readings_rejected", "code IS NOT NULL", "device", "moment_ms"),
     unowned=Unowned(
         "A device that is assigned to nobody can send readings.",
-        until="the device gateway's `--keep` period ends",
+        until="the readings' retention period ends",
     ),
 )
 """The table of readings. A rejected reading has its error in `code` and a negative index in `nth`."""
@@ -133,7 +133,7 @@ ENTRIES: Final = SCHEMA.table(
     _bytes("leaf"),
     unowned=Unowned(
         "A salted hash is needed to prove other patients' readings.",
-        until="the device gateway's `--keep` period ends",
+        until="the readings' retention period ends",
     ),
 )
 """The log's salted hashes. They outlive an erasure, so that other patients' readings can still be proved."""
@@ -144,7 +144,7 @@ CONTENTS: Final = SCHEMA.table(
     _bytes("content"),
     unowned=Unowned(
         "A log entry can be about a device that is assigned to nobody.",
-        until="the device gateway's `--keep` period ends",
+        until="the readings' retention period ends",
     ),
 )
 """The salt and content of each log entry that is not in READINGS."""
