@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from consilium.ingest import review_erasure
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, canonical_content
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.contents import Item, Share
