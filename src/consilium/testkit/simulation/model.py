@@ -164,8 +164,9 @@ class Merge:
 class Model:
     """The people, items and provisions of one story."""
 
-    def __init__(self, now_ms: Callable[[], int]) -> None:
+    def __init__(self, now_ms: Callable[[], int], has_left: Callable[[str], bool]) -> None:
         self.now_ms = now_ms
+        self.has_left = has_left
         self.people: dict[str, Person] = {}
         self.items: dict[str, Item] = {}
         self.consents: dict[str, Provision] = {}
@@ -274,7 +275,9 @@ class Model:
         if item.rule is not None:
             has_access = item.rule(reader)
         elif reader.is_staff:
-            has_access = all_of(_role_allows(reader, item), self._staff_may_read(reader, item))
+            # Only an employer knows its staff's roles, and no custodian can ask a former member.
+            has_role = any_of((_role_allows(reader, item), all_of(self.has_left(reader.institution), None)))
+            has_access = all_of(has_role, self._staff_may_read(reader, item))
         else:
             has_access = reader.name == item.patient or self._relative_may_read(reader, item)
         if has_access and reader.is_staff and self.has_merged_block(item.patient, reader):
@@ -291,7 +294,7 @@ class Model:
         patient, category, parties = item.patient, item.category, (reader.name, reader.institution)
         has_consent = all_of(
             any_of(self.covers(self.consents.values(), patient, party, category) for party in parties),
-            not reader.roles <= PAYMENT_ROLES,
+            any_of((not reader.roles <= PAYMENT_ROLES, all_of(self.has_left(reader.institution), None))),
             negate(self.is_blocked(patient, reader.institution, category)),
             negate(self.is_dead(patient)),
         )

@@ -50,7 +50,7 @@ class World:
 
     def __init__(self, network: Network, stack: AsyncExitStack, violations: list[Violation]) -> None:
         self.network = network
-        self.model = Model(wall_ms)
+        self.model = Model(wall_ms, lambda name: network.institutions[name].has_left)
         self.stack = stack
         self.violations = violations
         self.wallets: dict[str, Wallet] = {}

@@ -117,6 +117,8 @@ async def dispense(world, prescription, name, pharmacy, amount, is_allowed, note
         prescription.held_by[pharmacy].holds = None
     with attempt_use(outcome, is_allowed, f"the dispense {name}"):
         reply = await present(world, prescription, pharmacy, "MedicationDispense/$dispense", **arguments)
+        if not reply.body and prescription.item.erased.holds is not False:
+            return  # The gateway withholds a result that names an erased patient.
         (task,) = of_type(reply.json, "Task")
         if not world.network.faults and task["status"] != "in-progress":
             prescription.held_by[pharmacy].holds = False

@@ -108,7 +108,8 @@ async def read_with_key(world: World, reader: str, patient: str, at: str = "") -
     with world.attempt(_must_succeed(world, reader, items), "a read"):
         chart = await world.call(reader, read_chart)
         world.expect(NOTHING_LOST if reader == patient else DRAINED, reader, items, chart, "read_chart")
-        if reader in chart_readers(world) and not person.roles & FULL_ROLES and markers_in(chart):
+        is_limited = reader in chart_readers(world) and not person.roles & FULL_ROLES
+        if is_limited and person.institution in world.members and markers_in(chart):
             raise Violation(
                 ONLY_ALLOWED, f"{reader}'s own key read records, which needs a role for every type"
             )
