@@ -107,7 +107,8 @@ async def keep_up(
                 for region in regions
                 for remainder in denials.subtract_regions(region, allowed_regions, actors_overlap)
             ]
-        denied_regions += regions
+        # One account may have blocked the other as a relative, but a consent cannot name its own patient.
+        denied_regions += [region for region in regions if region.actor != account_id]
     wanted_provisions = denials.provisions(denied_regions, all_compartments, now_ms)
     return await _reconcile_copies(
         session,
