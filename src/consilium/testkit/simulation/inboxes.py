@@ -81,7 +81,7 @@ class Inboxes:
 
 def other_followings(world: World, hospital: str, patient: str) -> list[Following]:
     """Return the followings of the accounts that a hospital may treat as the same patient."""
-    accounts = world.model.merged_with(patient, hospital) | {world.person(patient).linked_account} - {""}
+    accounts = world.model.other_accounts(patient, hospital)
     return [world.state(Inboxes).followings[hospital, account] for account in sorted(accounts)]
 
 

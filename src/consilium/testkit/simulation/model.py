@@ -207,9 +207,13 @@ class Model:
                     accounts += [other for other in pair if other not in accounts]
         return set(accounts[1:])
 
-    def has_other_accounts(self, patient: str, hospital: str) -> bool:
-        """Return whether a hospital shows a linked or merged account's records in this patient's chart."""
-        return bool(self.people[patient].linked_account or self.merged_with(patient, hospital))
+    def other_accounts(self, patient: str, hospital: str) -> set[str]:
+        """Return the accounts that any chain of links and of a hospital's merges connects with this one."""
+        accounts = [patient]
+        for account in accounts:
+            neighbours = {*self.merged_with(account, hospital), self.people[account].linked_account}
+            accounts += sorted(neighbours - {"", *accounts})
+        return set(accounts[1:])
 
     def has_merged_block(self, patient: str, reader: Person) -> bool:
         """Return whether a merged account may block a staff member or their employer. Only gateways apply it."""

@@ -101,8 +101,7 @@ def may_read_all(world, prescriber, item):
 
 def has_one_treatment(world, hospital, patient):
     """Return whether no account that a hospital shows together with this one takes the same medicine."""
-    accounts = {world.person(patient).linked_account, *world.model.merged_with(patient, hospital)}
-    return accounts.isdisjoint(world.state(Treatments))
+    return world.model.other_accounts(patient, hospital).isdisjoint(world.state(Treatments))
 
 
 async def compare_views(world, patient):
@@ -228,6 +227,9 @@ class Decide(Action, frozen=True):
             and world.model.owes(prescriber, treatment.item)
         )
         require(has_one_treatment(world, self.hospital, self.patient))
+        # After a death in any of the person's accounts, a prescriber can only stop a medicine.
+        accounts = world.model.other_accounts(self.patient, self.hospital)
+        require(self.kind == "stop" or all(world.model.is_dead(account) is False for account in accounts))
         require(treatment.state == "paused" or (treatment.state == "taken" and self.kind != "resume"))
         require(
             may_read_all(world, prescriber, treatment.item)

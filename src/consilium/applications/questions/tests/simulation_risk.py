@@ -92,7 +92,7 @@ class Assess(Action, frozen=True):
         return cls(pick(rng, world.model.patients[:2]))
 
     async def run(self, world):
-        require(Adopt.has_run(world) and not world.model.has_other_accounts(self.patient, HOSPITAL))
+        require(Adopt.has_run(world) and not world.model.other_accounts(self.patient, HOSPITAL))
         model, caller, account = world.model, world.http(READER), world.identity(self.patient).hex()
         items = [
             model.items[marker]

@@ -70,7 +70,7 @@ def is_simple(world, patient):
     return (
         not world.network.faults
         and world.model.is_active(patient)
-        and not world.model.has_other_accounts(patient, CLINIC)
+        and not world.model.other_accounts(patient, CLINIC)
         and all(fill.stored.holds and fill.erased.holds is False for fill in fills)
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from random import Random
 from typing import Final, Self
 
@@ -18,7 +19,7 @@ from consilium.testkit.simulation.actions.people import (
     hospitals,
 )
 from consilium.testkit.simulation.declarations import Action, pick, require
-from consilium.testkit.simulation.model import Fact, Provision
+from consilium.testkit.simulation.model import Fact, Provision, all_of, negate
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.6
@@ -27,7 +28,9 @@ COPY: Final = "the copy of {}"
 
 def _copy_block(world: World, name: str, account: str) -> Provision:
     block = world.model.blocks[name]
-    copy = Provision(account, block.grantee, block.categories, block.until_ms)
+    # A copy ends at the next midnight in UTC, because equal times would reveal the link.
+    until_ms = math.ceil(block.until_ms / DAY_MS) * DAY_MS
+    copy = Provision(account, block.grantee, block.categories, until_ms)
     world.model.blocks[COPY.format(name)] = copy
     return copy
 
@@ -157,4 +160,5 @@ class LinkAccounts(Action, frozen=True):
         world.person(self.patient).linked_account, account.linked_account = self.account, self.patient
         for name, block in list(model.blocks.items()):
             if block.patient == self.patient:
-                _copy_block(world, name, self.account).granted.holds = model.is_in_force(block)
+                is_standing = all_of(block.granted.holds, negate(block.revoked.holds))
+                _copy_block(world, name, self.account).granted.holds = is_standing

@@ -24,6 +24,7 @@ from consilium.testkit.simulation.model import GENERAL, Answer, Item, Person
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.3
+WITHHOLDING: Final = "withheld a letter"
 FORMS: Final = {
     "an ordinary letter": (GENERAL, "text/plain", "She denies low mood. Stop ramipril and metformin."),
     "a letter that mentions HIV": ("hiv", "text/html", "<p>Her HIV infection is well controlled.</p>"),
@@ -99,4 +100,5 @@ class WithholdLetter(Action, frozen=True):
             if record is not None and self.marker in markers_in(record.raw):
                 await withhold(world.session(self.patient), line.record, record.header)
                 item.rule = may_receive
+                world.person(self.patient).states.add(WITHHOLDING)
         await world.settle()

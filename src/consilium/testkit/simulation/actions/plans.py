@@ -252,7 +252,7 @@ class Remind(Action, frozen=True):
         has_reminder = any(b"Shingles vaccine" in bytes(record.payload) for record in chart)
         is_shared = model.covers(model.consents.values(), self.patient, hospital)
         has_limits = (
-            model.has_other_accounts(self.patient, hospital)
+            model.other_accounts(self.patient, hospital)
             or model.blocks
             or "erased records" in model.states_of(self.patient)
         )

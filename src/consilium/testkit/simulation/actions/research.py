@@ -10,6 +10,7 @@ from typing import Final, Self
 from consilium.client.operations.charts import patient_data
 from consilium.client.operations.consent import consent
 from consilium.testkit.simulation.actions.consents import ConsentIds
+from consilium.testkit.simulation.actions.letters import WITHHOLDING
 from consilium.testkit.simulation.actions.people import DAY_MS
 from consilium.testkit.simulation.attempts import expect_sum
 from consilium.testkit.simulation.declarations import LOGGED_ONCE, Action, invariant, pick, require
@@ -66,6 +67,8 @@ def permits_research(world: World) -> dict[str, Answer]:
             patient: all_of(
                 any_of(model.is_in_force(entry) for entry in consents if entry.patient == patient),
                 negate(model.is_blocked(patient, RESEARCHER)),
+                # The product cannot check a table's row against the withholding of a single record.
+                WITHHOLDING not in world.person(patient).states,
                 negate(world.person(patient).erased.holds),
             )
             for patient in model.accounts
