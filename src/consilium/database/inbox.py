@@ -90,7 +90,7 @@ class Part(msgspec.Struct, frozen=True):
         flag: The sender's interpretation code, such as `HH`.
         change: What has happened since the first notice. `outdated` means that a newer version was not read.
         digest: A hash of the clinical content, which a repair or a reclassification does not change.
-        title_record: The earlier version whose title a withdrawn part keeps until that version is erased.
+        title_record: The record that supplied the title, if it is not `record`. Its erasure also erases the part.
     """
 
     title: str

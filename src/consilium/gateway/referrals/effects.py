@@ -176,6 +176,7 @@ def _tell_sender(
         part = replace(
             _request_part(progress),
             record=declined.record,
+            title_record=progress.request.record,
             resource_type=declined.resource_type,
             value=declined.reason,
             time_ms=declined.time_ms,
