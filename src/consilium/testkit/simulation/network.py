@@ -340,6 +340,8 @@ class Network:
                 return f"{member.name}: {refusal.code}"
             if not status["healthy"]:
                 return f"{member.name}: {status['reason']}"
+            if status["mempool"]["transactions"]:  # It could otherwise take effect after a later step.
+                return f"{member.name}: a transaction still waits in the mempool"
         return ""
 
     async def _wait_for_gateways(self) -> None:

@@ -10,6 +10,7 @@ from consilium import sdk
 from consilium.applications.prescription.tests import simulation as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order
 from consilium.formats import list_medications
+from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.filing import RELEASE_S
 from consilium.testkit.simulation.actions.people import hospitals
 from consilium.testkit.simulation.declarations import (
@@ -57,7 +58,8 @@ def state_of(resources):
 async def clinicians_views(world, prescriber, treatment):
     """Yield the name of each view, with what it shows and what it should show."""
     caller, account, state = world.http(prescriber), world.identity(treatment.item.patient), treatment.state
-    summary = (await caller.get(f"/fhir/Patient/{account.hex()}/$summary")).accepted().json
+    path = f"/fhir/Patient/{account.hex()}/$summary"
+    summary = (await get_from_chart(world, prescriber, treatment.item.patient, path)).accepted().json
     yield "the summary", state_of(entry["resource"] for entry in summary["entry"]), state
 
     draft = order(
@@ -104,6 +106,12 @@ def has_one_treatment(world, hospital, patient):
     return world.model.other_accounts(patient, hospital).isdisjoint(world.state(Treatments))
 
 
+def are_all_alive(world, hospital, patient):
+    """Return whether none of a person's other accounts may have died, which a gateway counts as her own death."""
+    accounts = world.model.other_accounts(patient, hospital)
+    return all(world.model.is_dead(account) is False for account in accounts)
+
+
 async def compare_views(world, patient):
     treatment = require(world.state(Treatments).get(patient))
     require(treatment.is_recorded.holds and not world.network.faults)
@@ -118,7 +126,8 @@ async def compare_views(world, patient):
     views = [(patient, "the list", state_of(listed), treatment.state)]
     for hospital in hospitals(world):
         prescriber = employee(hospital, "prescriber")
-        if may_read_all(world, prescriber, treatment.item) and has_one_treatment(world, hospital, patient):
+        is_plain = has_one_treatment(world, hospital, patient) and are_all_alive(world, hospital, patient)
+        if is_plain and may_read_all(world, prescriber, treatment.item):
             views += [(prescriber, *view) async for view in clinicians_views(world, prescriber, treatment)]
     require(not is_contended() and not world.network.faults)
     for reader, view, shown, expected in views:
@@ -227,9 +236,7 @@ class Decide(Action, frozen=True):
             and world.model.owes(prescriber, treatment.item)
         )
         require(has_one_treatment(world, self.hospital, self.patient))
-        # After a death in any of the person's accounts, a prescriber can only stop a medicine.
-        accounts = world.model.other_accounts(self.patient, self.hospital)
-        require(self.kind == "stop" or all(world.model.is_dead(account) is False for account in accounts))
+        require(self.kind == "stop" or are_all_alive(world, self.hospital, self.patient))
         require(treatment.state == "paused" or (treatment.state == "taken" and self.kind != "resume"))
         require(
             may_read_all(world, prescriber, treatment.item)
@@ -239,9 +246,8 @@ class Decide(Action, frozen=True):
         session = world.institution(self.hospital).session
         require(not await sdk.writing.lacks_reason(session, session.identity, world.identity(self.patient)))
         caller, patient_id = world.http(prescriber), world.identity(self.patient).hex()
-        orders = (
-            (await caller.get(f"/fhir/MedicationRequest?patient={patient_id}&_count=500")).accepted().json
-        )
+        path = f"/fhir/MedicationRequest?patient={patient_id}&_count=500"
+        orders = (await get_from_chart(world, prescriber, self.patient, path)).accepted().json
         world.expect(NOTHING_LOST, prescriber, [treatment.item], orders, "a search for orders")
         order_ids = [
             request["id"]

@@ -12,6 +12,7 @@ from consilium.applications.prescription.tests import simulation as prescription
 from consilium.applications.prescription.tests.messages import of_type, order, parameters
 from consilium.applications.prescription.tests.simulation import Prescription, Prescriptions, find
 from consilium.contracts.writing.reasons import REASON_MS
+from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.filing import (
     SecretCodes,
     filing,
@@ -225,7 +226,8 @@ class Refill(Action, frozen=True):
         require(self.original in world.state(GuardianAccess))
         entry, prescriber = world.model.items[self.original], employee(self.hospital, "prescriber")
         caller, patient_id = world.http(prescriber), world.patient(entry.patient).identity.hex()
-        reply = await caller.get(f"/fhir/MedicationRequest?patient={patient_id}&_count=500")
+        path = f"/fhir/MedicationRequest?patient={patient_id}&_count=500"
+        reply = await get_from_chart(world, prescriber, entry.patient, path)
         world.expect(NOTHING_LOST, prescriber, [entry], reply.body, reply.route)
         orders = [
             resource

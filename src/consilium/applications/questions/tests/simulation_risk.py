@@ -6,6 +6,7 @@ from math import exp
 
 from consilium.applications.questions.tests import risk_fixtures
 from consilium.gateway.applications.settings import SETTINGS_FILE
+from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.people import clinicians
 from consilium.testkit.simulation.backups import renew_backups
 from consilium.testkit.simulation.declarations import (
@@ -99,7 +100,7 @@ class Assess(Action, frozen=True):
             for marker in world.state(Weights)
             if model.items[marker].patient == self.patient
         ]
-        reply = await caller.get(f"/fhir/Patient/{account}/$risk")
+        reply = await get_from_chart(world, READER, self.patient, f"/fhir/Patient/{account}/$risk")
         owed_items = [item for item in items if model.owes(READER, item)]
         if reply.status in WITHHELD and not owed_items:
             return
@@ -122,7 +123,7 @@ class Assess(Action, frozen=True):
         hook["context"] = {"userId": "Practitioner/any", "patientId": account}
         cards = (await caller.post("/cds-services/patient-view", hook)).accepted().json["cards"]
         has_card = reply.json["note"][0]["text"] in [card["summary"] for card in cards]
-        if not has_card and not is_contended():
+        if not has_card and not world.network.faults and not is_contended():
             raise Violation(NOTHING_LOST, f"no card shows {self.patient}'s risk: {cards}")
 
     def _percent(self, world, item):

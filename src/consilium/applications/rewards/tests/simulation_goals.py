@@ -10,6 +10,7 @@ from consilium.applications.rewards.model import codes, goals
 from consilium.applications.rewards.workflows import checks
 from consilium.client import new_id
 from consilium.contracts.api import programme_of
+from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.people import DAY_MS, ISSUER, clinicians
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
@@ -151,9 +152,8 @@ class Measure(Action, frozen=True):
 
     async def run(self, world):
         require(Open.has_run(world))
-        reply = await world.http(PRESCRIBER).get(
-            f"/apps/prescription/adherence?patient={world.identity(self.patient).hex()}"
-        )
+        path = f"/apps/prescription/adherence?patient={world.identity(self.patient).hex()}"
+        reply = await get_from_chart(world, PRESCRIBER, self.patient, path)
         any_dispense = Item("", self.patient, "another hospital", "MedicationDispense")
         has_consent = world.model.allows(PRESCRIBER, any_dispense)
         if reply.status in WITHHELD and not has_consent:

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from consilium.client.operations.charts import charts
 from consilium.formats import dates
-from consilium.testkit.simulation.actions.charts import WITHHELD, record_id_in
+from consilium.testkit.simulation.actions.charts import WITHHELD, get_from_chart, record_id_in
 from consilium.testkit.simulation.actions.people import chart_readers, clinicians
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
@@ -201,7 +201,8 @@ class Follow(Action, frozen=True):
         # A person who has resigned has no role, and cannot log in.
         require(world.model.is_active(self.reader) and world.person(self.reader).roles)
         caller, plans = world.http(self.reader), _owed_plans(world, self.reader)
-        reply = await caller.get(f"{ROOT}/Patient/{world.identity(self.patient).hex()}")
+        path = f"{ROOT}/Patient/{world.identity(self.patient).hex()}"
+        reply = await get_from_chart(world, self.reader, self.patient, path)
         patients_plans = [plan for plan in plans if plan.patient == self.patient]
         world.expect(
             NOTHING_LOST, self.reader, patients_plans, reply.body, f"{reply.route} ({reply.text[:200]})"
@@ -211,6 +212,11 @@ class Follow(Action, frozen=True):
             if is_own_plan and world.model.items[plan["title"]].patient == self.patient:
                 _check_progress(world, self.reader, self.patient, plan)
         reply = await caller.get(f"{ROOT}/worklist")
+        if reply.status not in WITHHELD and reply.accepted().json["unchecked"]:
+            # A repeated request does not reopen an expired chart, so the reader opens each patient.
+            for patient in dict.fromkeys(plan.patient for plan in plans):
+                await caller.get(f"/fhir/Patient/{world.identity(patient).hex()}")
+            reply = await caller.get(f"{ROOT}/worklist")
         own_plans = [plan for plan in plans if plan.author == caller.institution.name]
         world.expect(NOTHING_LOST, self.reader, own_plans, reply.body, f"{reply.route} ({reply.text[:200]})")
 
