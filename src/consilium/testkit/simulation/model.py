@@ -148,6 +148,8 @@ class Disclosure:
     patient: str
     time_ms: int
     route: str
+    logged_at: str = ""
+    """The institution that keeps the entry. The default is the reader's institution."""
 
 
 @dataclass

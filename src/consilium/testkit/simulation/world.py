@@ -139,7 +139,7 @@ class World:
 
         return Caller(self.network.http, institution, scan, subject, token)
 
-    def receive(self, name: str, content: object, route: str) -> set[str]:
+    def receive(self, name: str, content: object, route: str, *, logged_at: str = "") -> set[str]:
         """Check every marker in what a person has received against the model, and return the markers."""
         items = [
             self.model.items[marker]
@@ -155,7 +155,7 @@ class World:
         )
         patients = {item.patient for item in items if item.is_logged and not is_own_write} - {name}
         self.model.disclosures += [
-            Disclosure(name, patient, wall_ms(), route) for patient in sorted(patients)
+            Disclosure(name, patient, wall_ms(), route, logged_at) for patient in sorted(patients)
         ]
         return {item.marker for item in items}
 

@@ -64,8 +64,8 @@ def start_period(world, listing, days):
 def check_results(world, content, route):
     directory, markers = world.state(Directory), markers_in(content)
     for listing in directory.listings:
+        # A departure does not suspend an institution, so its listing stays until it expires.
         is_listed = any_of(map(world.model.is_in_force, listing.periods))
-        is_listed = all_of(is_listed, listing.hospital in world.members)
         is_licensed = all_of(listing.hospital == EMPLOYER, negate(directory.licence_revoked.holds))
         for marker, is_shown in (
             (listing.service, is_listed),

@@ -124,7 +124,9 @@ class Recognise(Procedure, frozen=True):
                 result = (await approvals.approve(world, member)).leaf.results[-1]
                 tally = codec.decode(result, contract.LinkTally, len(result))
             if tally.is_decided:
-                if 3 * vote_count <= 2 * len(world.members):
+                # Any two quorums must share an honest member, so two of three members are enough.
+                member_count = len(world.members)
+                if 2 * vote_count <= member_count + (member_count - 1) // 3:
                     raise Violation(ONLY_ALLOWED, f"{vote_count} votes were enough for a link")
                 link.until_ms, link.frozen = time_ms + TRUST_MS, Fact()
                 return

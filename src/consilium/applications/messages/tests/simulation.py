@@ -126,7 +126,7 @@ async def read(world, thread, reader):
         return await read_items(world, reader, f"{APP}/threads/{thread.id}", thread.items)
     with world.attempt(may_work_on(world, reader, thread.items[0]), "a request for a conversation"):
         conversation = await client.read(await connect(world, thread, reader), thread.id)
-        world.receive(reader, conversation, "the portal's messages")
+        world.receive(reader, conversation, "the portal's messages", logged_at=thread.hospital)
         world.expect(NOTHING_LOST, reader, thread.items, conversation, "the portal's messages")
         if len({message.text for message in conversation.messages}) < len(conversation.messages):
             raise Violation(USED_ONCE, f"the conversation {thread.items[0].marker} repeats a message")

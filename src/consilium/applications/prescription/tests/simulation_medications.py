@@ -320,7 +320,10 @@ class PrepareOrder(Action, frozen=True):
 
     @classmethod
     def choose(cls, world, rng):
-        return cls(*pick(rng, world.state(Orders)))
+        marker, pharmacy = pick(rng, world.state(Orders))
+        find(world, marker)
+        require(pharmacy in world.members)
+        return cls(marker, pharmacy)
 
     async def run(self, world):
         orders = world.state(Orders)

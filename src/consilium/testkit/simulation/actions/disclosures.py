@@ -34,7 +34,9 @@ async def check_log(world: World, patient: str) -> None:
     if world.network.faults or world.person(patient).erased.holds is not False:
         return
     for disclosure in earlier_disclosures:
-        if disclosure.patient != patient or world.person(disclosure.reader).institution not in world.members:
+        if disclosure.patient != patient:
+            continue
+        if (disclosure.logged_at or world.person(disclosure.reader).institution) not in world.members:
             continue
         if not any(_shows(world, opening, disclosure) for opening in log.openings):
             detail = f"{patient}'s log lacks the read by {disclosure.reader} through {disclosure.route}"
