@@ -56,6 +56,11 @@ RECORD_NUMBERS: Final = "https://{}.example/mrn"
 START_POLL: Final = Retry(first_s=0.01, max_s=0.2, within_s=120.0)
 SETTLE_POLL: Final = Retry(first_s=0.01, max_s=0.5, within_s=120.0)
 HEALTH_POLL: Final = Retry(first_s=0.1, max_s=2.0, within_s=300.0)
+MEMPOOL_WAIT_S: Final = 120.0
+"""How long healing waits for timed-out transactions, which could otherwise take effect after a later step.
+
+A batch whose author has restarted can stay in a peer's mempool until it expires, so a longer wait is no failure.
+"""
 FAULT_PAUSE_S: Final = 0.2
 CATCH_UP_S: Final = 1.5
 """A node that has started serves no records until its peers have announced their heights, once a second."""
@@ -292,7 +297,8 @@ class Network:
         if stopped_members or self.has_starting_node:
             await self.pause(CATCH_UP_S)
         self.has_starting_node = False
-        if problem := await HEALTH_POLL.poll(self._health_problem, lambda problem: not problem):
+        find_problem = partial(self._health_problem, simulated_loop().time() + MEMPOOL_WAIT_S)
+        if problem := await HEALTH_POLL.poll(find_problem, lambda problem: not problem):
             raise Violation(DRAINED, f"the nodes did not become healthy: {problem}")
         await asyncio.gather(
             *(member.start_gateway() for member in self.members if member.gateway is not None)
@@ -332,7 +338,7 @@ class Network:
         heights = {member.disk.height for member in self.members}
         return len(heights) == 1 and not (await self.members[0].rpc.block(heights.pop())).transactions
 
-    async def _health_problem(self) -> str:
+    async def _health_problem(self, mempool_deadline_s: float) -> str:
         for member in self.members:
             try:
                 status = await member.rpc.status()
@@ -340,7 +346,7 @@ class Network:
                 return f"{member.name}: {refusal.code}"
             if not status["healthy"]:
                 return f"{member.name}: {status['reason']}"
-            if status["mempool"]["transactions"]:  # It could otherwise take effect after a later step.
+            if status["mempool"]["transactions"] and simulated_loop().time() < mempool_deadline_s:
                 return f"{member.name}: a transaction still waits in the mempool"
         return ""
 
