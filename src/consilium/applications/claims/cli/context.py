@@ -17,7 +17,7 @@ from consilium.applications.claims import client
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import PAYMENTS, is_over
 from consilium.applications.claims.database.store import BOOK_FILE, ClaimsDatabase, KnownClaim, Side
-from consilium.applications.claims.errors import BAD_CODE
+from consilium.applications.claims.errors import BAD_CODE, UNKNOWN_CLAIM
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import ResponseDocument
@@ -73,6 +73,12 @@ class ClaimsContext:
         claims = [claim for claim_id in claim_ids if (claim := await self.book.claim(claim_id)) is not None]
         states = await client.look(self.session, [claim.id for claim in claims])
         return [ClaimStatus(*pair) for pair in zip(claims, states, strict=True)]
+
+    async def load_status(self, claim: KnownClaim) -> ClaimStatus:
+        """Return one claim with its ledger state. Raises Refused if an erasure has deleted it meanwhile."""
+        if not (statuses := await self.load_statuses([claim.id])):
+            raise UNKNOWN_CLAIM(claim.id.hex())
+        return statuses[0]
 
     async def claims(self, *, everything: bool = False) -> list[ClaimStatus]:
         """Return the institution's open claims as payer and provider, oldest first, or all of them if `everything`."""

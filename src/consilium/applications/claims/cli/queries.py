@@ -126,7 +126,7 @@ async def show(
     """Show each line of a claim: the charge, the payer's decision and reasons, and the patient's share."""
     async with open_claims(session, chosen, book) as claims_context:
         known_claim = await claims_context.claim(claim)
-        (status,) = await claims_context.load_statuses([known_claim.id])
+        status = await claims_context.load_status(known_claim)
         appeal_reason = await claims_context.appeal(status)
         plan_reply = await claims_context.plan_decision(status)
         similar_claims = await claims_context.similar(status)

@@ -56,7 +56,7 @@ async def summaries(claims_context: ClaimsContext, statuses: Sequence[ClaimStatu
 
 async def summary_response(claims_context: ClaimsContext, claim: KnownClaim) -> Response:
     """Respond with a claim's current status."""
-    (summary,) = await summaries(claims_context, await claims_context.load_statuses([claim.id]))
+    (summary,) = await summaries(claims_context, [await claims_context.load_status(claim)])
     return Response(summary, patients=list((await patients_of(claims_context, [claim])).values()))
 
 

@@ -113,8 +113,9 @@ async def claim_status(context: Context, request: Request) -> Response:
     """Return a claim's current ClaimResponse."""
     office = await office_of(context)
     claim = await claim_for(context, office, request.path["id"])
-    (response,) = await answers.claim_responses(office, [claim])
-    return Response(response, patients=list((await patients_of(office, [claim])).values()))
+    if not (responses := await answers.claim_responses(office, [claim])):
+        raise UNKNOWN_CLAIM(claim.id.hex())
+    return Response(responses[0], patients=list((await patients_of(office, [claim])).values()))
 
 
 async def explain_claim(context: Context, request: Request) -> Response:

@@ -201,8 +201,7 @@ async def book(context: Context, request: Request) -> Response:
     )
     if appointment.replaces is not None:
         await appointments.release_slot(session, appointment.replaces)
-    (booked,) = await appointments.refresh(session, context.database, [token.visit])
-    return await _response(context, booked)
+    return await _refreshed_response(context, token.visit)
 
 
 async def check_in(context: Context, request: Request) -> Response:
@@ -223,8 +222,7 @@ async def check_in(context: Context, request: Request) -> Response:
     await _require_alive(context, patient, visit_id if request.value.is_confirmed_alive else None)
     arrival = replace(appointment, patient=patient, arranged_by=context.caller.person)
     await encounters.check_in(context.database, arrival, services, session.clock_ms)
-    (arrived,) = await appointments.refresh(session, context.database, [visit_id])
-    return await _response(context, arrived)
+    return await _refreshed_response(context, visit_id)
 
 
 async def walk_in(context: Context, request: Request) -> Response:
@@ -430,6 +428,13 @@ async def _require_visible(context: Context, patient: bytes) -> None:
 async def _search(context: Context, query: Query) -> Worklist:
     has_diagnoses = "conduct" in context.caller.permissions
     return await worklist.search(context.desk, context.database, query, has_diagnoses=has_diagnoses)
+
+
+async def _refreshed_response(context: Context, visit_id: bytes) -> Response:
+    """Respond with an appointment that was just stored, unless an erasure has deleted it since."""
+    if not (refreshed := await appointments.refresh(context.session, context.database, [visit_id])):
+        raise contract.UNKNOWN("this clinic has no such appointment")
+    return await _response(context, refreshed[0])
 
 
 async def _response(context: Context, appointment: Appointment) -> Response:

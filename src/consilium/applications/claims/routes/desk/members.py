@@ -91,7 +91,7 @@ async def eligibility(context: Context, request: Request) -> Response:
         claim.id for claim in await claims_context.book.on_cover(card_code) if own_id == getattr(claim, side)
     ]
     view = DeskEligibility(
-        member=(await presenter.members([known_cover], day))[card_code],
+        member=presenter.member(known_cover, day),
         day=day,
         plan="" if plan is None else plan.name,
         currency="" if plan is None else plan.currency,
@@ -124,10 +124,9 @@ async def submit_claim(context: Context, request: Request) -> Response:
     header = claim_form.Header(claims_context.session.identity, number, claims_context.today)
     bill = claim_form.bill_of(form, header, known_cover, plan, corrected_claim)
     claim = await submission.submit(claims_context, context.desk.log_read, bill, known_cover.view.look)
-    (status,) = await claims_context.load_statuses([claim.id])
+    status = await claims_context.load_status(claim)
     # The clerk has just entered the claim, so its category does not hide it.
-    (member,) = (await presenter.members([known_cover])).values()
-    return presenter.response(presenter.claim(status, member))
+    return presenter.response(presenter.claim(status, presenter.member(known_cover, claims_context.today)))
 
 
 async def replace_lost_card(context: Context, request: Request) -> Response:
@@ -137,6 +136,8 @@ async def replace_lost_card(context: Context, request: Request) -> Response:
     async with (await service_of(context)).lock(lost_cover.text.cover.names):
         card = await replace_card(claims_context.session, claims_context.book, lost_cover)
     members = await presenter.members(await claims_context.book.cards_of(card.look))
+    if card.look not in members:  # The patient has blocked the caller, or was erased, meanwhile.
+        raise RouteError(UNKNOWN_CARD(), 404)
     return presenter.response(DeskCard(members[card.look], card.shown.code, card.code))
 
 

@@ -73,7 +73,7 @@ class Presenter:
         )
         return await asyncio.to_thread(
             lambda: {
-                known_cover.view.look: self._member(known_cover, status_day) for known_cover in visible_covers
+                known_cover.view.look: self.member(known_cover, status_day) for known_cover in visible_covers
             }
         )
 
@@ -107,7 +107,8 @@ class Presenter:
             for view in views
         ]
 
-    def _member(self, known_cover: KnownCover, day: date) -> DeskMember:
+    def member(self, known_cover: KnownCover, day: date) -> DeskMember:
+        """Describe a coverage that `members` has shown. The gateway checks its patient again before it responds."""
         cover = known_cover.text.cover
         return DeskMember(
             id=known_cover.view.reference.hex(),

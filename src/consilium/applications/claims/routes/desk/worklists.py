@@ -220,7 +220,7 @@ async def claim_detail(context: Context, request: Request) -> Response:
     presenter = await Presenter.of(context)
     claims_context, is_payer = presenter.office, request.parameters.side == "payer"
     claim = await claims_context.claim(request.path["id"])
-    (status,) = await claims_context.load_statuses([claim.id])
+    status = await claims_context.load_status(claim)
     rows = await presenter.claims([status])
     if not rows or claims_context.session.identity != (claim.payer if is_payer else claim.provider):
         raise UNKNOWN_CLAIM(repr(request.path["id"]))
