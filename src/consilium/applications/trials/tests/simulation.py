@@ -253,6 +253,7 @@ class Enter(_ParticipantStep, frozen=True):
     """{actor} tries to enter the value {marker} for {patient}."""
 
     weight = 1.5
+    opening = 1
     marker: str = ""
 
     @classmethod
