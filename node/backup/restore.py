@@ -168,7 +168,7 @@ class Restore:
             if refusal.code != "database.missing":
                 raise
             raise Refused(
-                "database.missing",
+                refusal.code,
                 f"{refusal.detail}. If the database is lost too, run this command with `--only database` first, "
                 f"and then again with `--only {section.name.lower()}`",
             ) from None

@@ -262,6 +262,7 @@ class Remind(Action, frozen=True):
             or model.blocks
             or "erased records" in model.states_of(self.patient)
         )
-        age = dates.day_of(model.now_ms()) - date.fromisoformat(world.person(self.patient).birth_date)
-        if is_shared and age >= VACCINATION_AGE and not has_limits and not has_reminder:
+        latest_birth_date = (dates.day_of(model.now_ms()) - VACCINATION_AGE).isoformat()
+        is_old_enough = world.person(self.patient).birth_date <= latest_birth_date
+        if is_shared and is_old_enough and not has_limits and not has_reminder:
             raise Violation(NOTHING_LOST, f"{self.patient}'s chart has no reminder of her vaccination")
