@@ -133,9 +133,8 @@ def _replace_lost_key(config: Config, wallet: Wallet, node_target: Target, lost_
     from consilium.node.membership.keys.lost_key import replace_lost_key
     from consilium.runtime.logging.setup import configure_logging
 
-    configure_logging(
-        "error", config.log.format
-    )  # Otherwise, installing the key would log into the command's output.
+    # Installing the key would otherwise log into the command's output.
+    configure_logging("error", config.log.format)
 
     async def run() -> tuple[SigningKey, bytes | None]:
         async with _peer_session(config, wallet, node_target) as session:

@@ -66,10 +66,8 @@ def generate(
     weights = [action.weight for action in action_types]
     opening = [action for action in action_types for _ in range(action.opening)]
     opening.sort(key=lambda action: (action.founding_protocol is None, action.__module__ != people.__name__))
-    index, unused_types = (
-        0,
-        [action for action in action_types if action.weight and not action.is_preparation],
-    )
+    unused_types = [action for action in action_types if action.weight and not action.is_preparation]
+    index = 0
     while index < step_count:
         # Each step has its own generator, so that one more random choice in an action changes no other step.
         rng = Random(f"step {seed} {index}")

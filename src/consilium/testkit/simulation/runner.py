@@ -214,9 +214,8 @@ class _Run:
                 if participant.rivals and participant.changes and not is_disturbed():
                     with suppress(*REFUSALS):  # A rival may crash a node.
                         await world.settle()
-            if (
-                len(participants) < 2
-            ):  # The last action has no rival, and a slow story wastes time on polling.
+            # The last action has no rival, and delaying it would only add background polling.
+            if len(participants) < 2:
                 loop.delays = None
 
         if is_overlap:
