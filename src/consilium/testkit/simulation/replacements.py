@@ -15,6 +15,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 import aiohttp
+from aiohttp import web_app
 from nacl.pwhash import argon2id
 
 from consilium.client.rpc import RpcClient
@@ -80,8 +81,10 @@ def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = True) -> I
         (PortListener, "run", accept_connections),
         (PortListener, "close", lambda listener: None),
         (LocalClient, "__aenter__", RpcClient.__aenter__),
+        (gc, "freeze", lambda: None),  # Commands call it, which would keep the whole story in memory.
     ]
     with ExitStack() as stack:
+        stack.callback(web_app._cached_build_middleware.cache_clear)  # Its keys lead to the story's servers.
         stack.callback(random.setstate, random.getstate())
         random.seed(key_seed)
         if gc.isenabled():
