@@ -12,6 +12,7 @@ from consilium.testkit.simulation.actions import research
 from consilium.testkit.simulation.actions.people import DAY_MS
 from consilium.testkit.simulation.attempts import Attempt, Procedure, is_before
 from consilium.testkit.simulation.declarations import NOTHING_LOST, USED_ONCE, Violation, invariant, require
+from consilium.testkit.simulation.facts import is_disturbed
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, any_of, negate
 
@@ -211,8 +212,12 @@ class Randomise(_ParticipantStep, frozen=True):
         await sdk.trials.randomise(session, participant.key.participant)
         if STATISTICIAN in world.members:
             await world.settle()
-            with world.changing(participant.assigned):
-                await sdk.trials.assign(world.institution(STATISTICIAN).session, trial_in(world).id)
+            statistician = world.institution(STATISTICIAN).session
+            assigned_ids = await sdk.trials.assign(statistician, trial_in(world).id)
+            # During a fault, the statistician's node may lack the randomisation, and then it sends nothing.
+            if participant.key.participant in assigned_ids or not (world.network.faults or is_disturbed()):
+                with world.changing(participant.assigned):
+                    pass
 
 
 class ReadArm(_ParticipantStep, frozen=True):
