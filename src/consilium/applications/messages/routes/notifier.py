@@ -47,9 +47,10 @@ async def notify_patients(context: JobContext) -> None:
         )
         await store.run(finish, write=True)
 
-    async with asyncio.TaskGroup() as group:
-        for notification in due_notifications:
-            group.create_task(deliver(notification))
+    # A task group would wrap an outage in an ExceptionGroup, which the gateway logs as a bug.
+    for error in await asyncio.gather(*map(deliver, due_notifications), return_exceptions=True):
+        if error is not None:
+            raise error
 
 
 async def expire_uploads(context: JobContext) -> None:

@@ -3,6 +3,8 @@
 import base64
 import hashlib
 from dataclasses import dataclass
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -20,6 +22,7 @@ from consilium.applications.messages.model import (
     Tip,
     Writer,
 )
+from consilium.applications.messages.routes import notifier
 from consilium.applications.messages.workflows import calls
 from consilium.client import new_id
 from consilium.contracts.api import DAY_MS
@@ -238,6 +241,15 @@ def test_a_reply_is_unread_for_each_reader_and_its_notification_is_retried(clini
     clinic.reply(thread)  # It arrives while the retry runs, and must not be lost.
     clinic.run(notifications.finish, half_sent, clinic.time_ms, is_sent=True)
     assert clinic.run(notifications.due, clinic.time_ms, 9) == [(ADA, thread, clinic.time_ms, ())]
+
+
+async def test_the_notifier_raises_an_outage_unwrapped_and_keeps_the_notification(clinic):
+    clinic.reply(clinic.call("send", clinic.draft(is_shared=True)))
+    rpc = SimpleNamespace(state=AsyncMock(side_effect=Refused("rpc.unreachable")))
+    session = SimpleNamespace(clock_ms=clinic.time_ms, rpc=rpc)
+    with pytest.raises(Refused, match=r"rpc\.unreachable"):
+        await notifier.notify_patients(SimpleNamespace(database=clinic.database, session=session))
+    assert len(clinic.run(notifications.due, clinic.time_ms, 9)) == 1
 
 
 def test_tips_reach_only_those_who_have_opted_in(clinic):
