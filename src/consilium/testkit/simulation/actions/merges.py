@@ -50,7 +50,8 @@ async def _readers_after_command(world: World, hospital: str) -> list[str]:
     """Wait until the hospital's gateway has looked up the merges again, and return the staff who can read charts."""
     await asyncio.sleep(FRESH_MS / 1_000)
     readers = [name for name in chart_readers(world) if world.person(name).institution == hospital]
-    return list(filter(world.model.is_active, readers))
+    # A person who has resigned has no role, and cannot log in.
+    return [name for name in readers if world.model.is_active(name) and world.person(name).roles]
 
 
 class MergePatients(Action, frozen=True):
