@@ -7,6 +7,7 @@ before the patient has agreed.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ from consilium.database import DatabaseTransaction, referrals
 from consilium.database.referrals import Need, Referral
 from consilium.gateway.consent.schema import PROPOSALS, save_proposal
 from consilium.gateway.core.requester import TREATMENT
+from consilium.gateway.gate.merged_blocks import Extent
 
 CONSENT_MS: Final = 365 * DAY_MS
 """The proposed consent lasts through a waiting list. The patient can choose a shorter time."""
@@ -41,6 +43,16 @@ async def scope_for(institution: Session, reader: bytes, patient: bytes) -> Scop
         sender=reader,
     )
     return await scope_of(session, TREATMENT, patient, wait=False)
+
+
+def with_block(scope: Scope, extent: Extent) -> Scope:
+    """Apply a block in another of the patient's accounts as if it were this account's own."""
+    blocked_ids = {
+        compartment
+        for compartment in (*scope.general, *scope.sensitive)
+        if extent.covers(is_sensitive=compartment in scope.sensitive)
+    }
+    return replace(scope, permitted=scope.permitted - blocked_ids, blocked=scope.blocked | blocked_ids)
 
 
 async def lacks_write_basis(institution: Session, author: bytes, patient: bytes) -> bool:

@@ -21,7 +21,7 @@ from consilium.contracts.access import consent, death, delegation, lost_keys, tr
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
-from consilium.database import member_notices, referrals
+from consilium.database import member_notices, referrals, staff_merges
 from consilium.database.referrals import NOTICE_KINDS, Referral, Role
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import (
@@ -126,6 +126,13 @@ class Collector:
         with self._database.read() as transaction:
             return referrals.of_patient(transaction, patient)
 
+    def _known_with_merged(self, patient: bytes) -> list[Referral]:
+        with self._database.read() as transaction:
+            accounts = staff_merges.patient_of(transaction, patient).accounts
+            return [
+                referral for account in accounts for referral in referrals.of_patient(transaction, account)
+            ]
+
     def _store(self, findings: Sequence[_Finding], position: str, has_new_access: bool) -> None:
         with self._database.write() as transaction:
             for found, record_ids in findings:
@@ -139,7 +146,9 @@ class Collector:
         event = entry.event
         is_completion = event.kind == records.COMPLETED.name
         patient = event.subjects[0]
-        known = await self._database.query(self._known, patient)
+        # A lifted block also gives back the access to the accounts that staff have merged with this one.
+        find_known = self._known_with_merged if event.kind == consent.REVOKED.name else self._known
+        known = await self._database.query(find_known, patient)
         if event.kind == corrections.CORRECTED.name:
             outdated_id = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX).outdated
             return [(referral, ()) for referral in known if outdated_id in referral.records]

@@ -114,7 +114,7 @@ class Refresher:
             return _Look(
                 referral, is_void=request is not None or self._is_older(referral, UNANSWERED_REPEAT_MS)
             )
-        scope = await access.scope_for(self._session, own_id, patient)
+        scope = await self._own_scope(patient)
         is_stopped = referral.role == "sender" and await self._database.query(self._is_stopped, patient)
         ordered = sorted(histories, key=lambda history: history is not request)
         referral = replace(referral, versions=_relinked(referral.versions, histories))
@@ -131,6 +131,12 @@ class Refresher:
         if referral.role == "recipient" and not referral.patient_name and not referral.notified_ms:
             referral = replace(referral, patient_name=await self._patient_name(patient))
         return (await self._with_access(referral, histories, scope))._replace(strays=frozenset(strays))
+
+    async def _own_scope(self, patient: bytes) -> Scope:
+        """Predict what the institution may read. Only the gate knows the blocks in merged and linked accounts."""
+        scope = await access.scope_for(self._session, self._session.identity, patient)
+        limit = await self._services.gate.merged_limit(self._requester, patient)
+        return scope if limit is None else access.with_block(scope, limit.institution_block)
 
     async def _read(
         self, referral: Referral, histories: Sequence[Sequence[RecordLine]], scope: Scope, strays: set[bytes]

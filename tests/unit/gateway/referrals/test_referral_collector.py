@@ -7,7 +7,7 @@ import pytest
 from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import consent, death, delegation, lost_keys
 from consilium.contracts.people import identity
-from consilium.database import referrals
+from consilium.database import referrals, staff_merges
 from consilium.database.referrals import Referral
 from consilium.gateway.referrals.collector import Collector
 from consilium.gateway.shared import bookmarked_events
@@ -42,6 +42,7 @@ async def test_a_waiting_referral_is_requested_again_at_once(database, monkeypat
     monkeypatch.setattr(bookmarked_events, "resume", resume)
     monkeypatch.setattr(bookmarked_events, "collect", collect)
     database.prepare(referrals.SCHEMA)
+    database.prepare(staff_merges.SCHEMA)
     with database.write() as transaction:
         for patient in (ADA, BEN):
             referral = Referral(patient, REQUEST, "recipient", NORTH, withheld=(REQUEST,), is_waiting=True)
@@ -50,3 +51,15 @@ async def test_a_waiting_referral_is_requested_again_at_once(database, monkeypat
     with database.read() as transaction:
         due_referrals = referrals.due(transaction, 1, 10)
     assert [(referral.patient, referral.withheld) for referral in due_referrals] == [(ADA, ())]
+
+
+async def test_a_lifted_block_wakes_the_referrals_of_a_merged_account(database):
+    database.prepare(referrals.SCHEMA)
+    database.prepare(staff_merges.SCHEMA)
+    referral = Referral(ADA, REQUEST, "recipient", NORTH)
+    with database.write() as transaction:
+        referrals.save(transaction, referral, TOMORROW_MS)
+        staff_merges.merge_accounts(transaction, ADA, BEN, staff_merges.Decision("Lee", 0, "One person."))
+    collector = Collector(SimpleNamespace(rpc=None), IntakeJournal(database), lambda: None)
+    entry = EventAt(Cursor(1, 0), SimpleNamespace(kind=consent.REVOKED.name, subjects=[BEN]))
+    assert await collector._findings_in(entry) == [(referral, ())]
