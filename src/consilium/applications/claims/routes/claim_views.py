@@ -60,6 +60,16 @@ async def summary_response(claims_context: ClaimsContext, claim: KnownClaim) -> 
     return Response(summary, patients=list((await patients_of(claims_context, [claim])).values()))
 
 
+async def response_after_write(claims_context: ClaimsContext, claim: KnownClaim) -> Response:
+    """Respond with a changed claim's status, or without a body if an erasure has deleted the claim since."""
+    statuses = await claims_context.load_statuses([claim.id])
+    patients = list((await patients_of(claims_context, [claim])).values())
+    if not statuses or not patients:
+        return Response()
+    (summary,) = await summaries(claims_context, statuses)
+    return Response(summary, patients=patients)
+
+
 async def require_visible(context: Context, patient: bytes) -> None:
     """Raise Refused `claims.not_permitted` if the patient is erased or has denied the caller."""
     if patient not in await context.visible([patient]):

@@ -226,6 +226,8 @@ async def _process_each(
             results += await answers.claim_responses(office, claims[-1:])
     is_bundle = len(input_items) > 1 or _resource(request).get("resourceType") == "Bundle"
     patients = sorted(set((await patients_of(office, claims)).values()))
+    if not is_bundle and not results:  # An erasure has deleted the claim since it was processed.
+        return Response()
     return Response(answers.bundle(results) if is_bundle else results[0], patients=patients)
 
 

@@ -26,7 +26,7 @@ from consilium.applications.claims.routes.claim_views import (
     ClaimSummary,
     claim_for,
     readable_claims,
-    summary_response,
+    response_after_write,
 )
 from consilium.applications.claims.routes.provider import LISTED_MAX
 from consilium.applications.claims.routes.service import office_of, service_of
@@ -182,7 +182,7 @@ async def decide(context: Context, request: Request) -> Response:
         else:
             raise _bad_field("reason", "a denial needs a reason")
         await office.paying.answer(reply, claim, reason=reason)
-    return await summary_response(office, claim)
+    return await response_after_write(office, claim)
 
 
 async def pay(context: Context, request: Request) -> Response:

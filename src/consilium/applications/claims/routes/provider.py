@@ -21,6 +21,7 @@ from consilium.applications.claims.routes.claim_views import (
     ClaimSummary,
     claim_for,
     only_visible,
+    response_after_write,
     summaries,
     summary_response,
 )
@@ -135,7 +136,7 @@ async def void_claim(context: Context, request: Request) -> Response:
     office = await office_of(context)
     claim = await claim_for(context, office, request.path["id"])
     await office.billing.void_once(claim)
-    return await summary_response(office, claim)
+    return await response_after_write(office, claim)
 
 
 async def appeal_claim(context: Context, request: Request) -> Response:
@@ -143,7 +144,7 @@ async def appeal_claim(context: Context, request: Request) -> Response:
     office = await office_of(context)
     claim = await claim_for(context, office, request.path["id"])
     await office.billing.appeal(claim, request.value.reason)
-    return await summary_response(office, claim)
+    return await response_after_write(office, claim)
 
 
 ROUTES: Final = (

@@ -106,8 +106,12 @@ async def _publish(session: Session, database: ClaimsDatabase, card: Card, known
             or (await _refresh_cover(session, database, known_cover)).text != known_cover.text
         ):
             raise
-    else:
+        return
+    try:
         await database.keep_cover(known_cover._replace(version=known_cover.version + 1))
+    except Refused as refusal:  # The version is published, even if an erasure has deleted the coverage since.
+        if refusal.code != "database.erased":
+            raise
 
 
 async def _publish_history(

@@ -95,12 +95,12 @@ class ChartBooking extends Page {
   async #book(values: FormValues, key: string): Promise<void> {
     const option = this.#options[Number(values.text("service"))];
     const [offer, place] = values.text("slot").split(" ");
-    const entry = await this.#api.post<Entry>("appointments", {
+    const entry = await this.#api.post<Entry | undefined>("appointments", {
       patient: `Patient/${this.chart.patient}`, offer, place: Number(place), is_in_person: option.isInPerson, service: option.service,
       location: option.place.slice(0, 200), region: values.text("region").toUpperCase() || null, reason: values.text("reason"),
       replaces: this.replaces?.id ?? null, chart: true,
     }, key);
-    await this.booked(t("chartBooking.done", { when: startOf(entry) }));
+    await this.booked(entry ? t("chartBooking.done", { when: startOf(entry) }) : t("chartBooking.withheld"));
   }
 }
 customElements.define("cs-chart-booking", ChartBooking);

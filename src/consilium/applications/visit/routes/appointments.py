@@ -431,9 +431,9 @@ async def _search(context: Context, query: Query) -> Worklist:
 
 
 async def _refreshed_response(context: Context, visit_id: bytes) -> Response:
-    """Respond with an appointment that was just stored, unless an erasure has deleted it since."""
+    """Respond with an appointment that was just stored, or without a body if an erasure has deleted it since."""
     if not (refreshed := await appointments.refresh(context.session, context.database, [visit_id])):
-        raise contract.UNKNOWN("this clinic has no such appointment")
+        return Response()
     return await _response(context, refreshed[0])
 
 

@@ -15,6 +15,7 @@ from consilium.applications.visit.formats import fhir
 from consilium.applications.visit.model import appointment as model, booking_note
 from consilium.applications.visit.model.appointment import Appointment, Code, Service
 from consilium.applications.visit.model.booking_note import Choice, Letter
+from consilium.applications.visit.routes import appointments as routes
 from consilium.applications.visit.workflows import appointments, calls, encounters
 from consilium.contracts.api import DAY_MS
 from consilium.database import Database
@@ -177,3 +178,12 @@ async def test_a_representative_sees_neither_the_patients_own_bookings_nor_sensi
         with database.read() as transaction:
             visible = calls.own_appointments(transaction, request)
         assert [entry.visit for entry in visible] == [booking.visit.hex() for booking in bookings[:count]]
+
+
+async def test_a_booking_or_check_in_that_an_erasure_overtakes_succeeds_without_a_body(
+    database: Database,
+) -> None:
+    await appointments.write(database, lambda transaction: store.put(transaction, BOOKED, None))
+    database.erase(ADA, [store.SCHEMA])
+    response = await routes._refreshed_response(Mock(database=database), BOOKED.visit)
+    assert (response.status, response.body) == (None, None)

@@ -113,7 +113,8 @@ class ClaimFormPage extends WorkPage {
     const body = { lines, use: values.text("use") || undefined, number: values.text("number"), diagnoses: words(values.text("diagnoses")),
       authorisation: values.text("authorisation"), corrects: this.#original?.claim.id };
     try {
-      const claim = await this.api.post<Claim>(`desk/members/${member}/claims`, body, key);
+      const claim = await this.api.post<Claim | undefined>(`desk/members/${member}/claims`, body, key);
+      if (!claim) return await this.navigate("#/claims", t("claims.withheld"));
       await this.navigate(`#/claims/${claim.id}`, t("new-claim.sent", { number: claim.number, patient: claim.patient, payer: claim.payer }));
     } catch (error) {
       if (!(error instanceof ApiError) || !FIELD_ERROR.test(error.field)) throw error;

@@ -51,9 +51,9 @@ class DraftsPage extends WorkPage {
   }
 
   /** Sends a write with the version that the clerk has seen. If the draft has changed, the page shows the new version. */
-  async #post(draft: Draft, route: string, body: object, key: string): Promise<Draft> {
+  async #post(draft: Draft, route: string, body: object, key: string): Promise<Draft | undefined> {
     try {
-      return await this.api.post<Draft>(`drafts/${draft.id}/${route}`, { version: draft.version, ...body }, key);
+      return await this.api.post<Draft | undefined>(`drafts/${draft.id}/${route}`, { version: draft.version, ...body }, key);
     } catch (error) {
       if (error instanceof ApiError && error.code === "claims.draft_changed") await this.refresh();
       throw error;
@@ -68,8 +68,10 @@ class DraftsPage extends WorkPage {
 
   #submitButton(draft: Draft, subject?: string): unknown {
     return actionButton({ label: t(`drafts.action.${draft.action}`), subject, style: draft.action === "void" ? "danger" : "primary", run: async (key) => {
-      const claim = (await this.#post(draft, "submit", {}, key)).claims.at(-1);
-      const notice = claim ? t(draft.action === "void" ? "claims.void.done" : "new-claim.sent", { number: claim.number, patient: claim.patient, payer: claim.payer }) : "";
+      const submitted = await this.#post(draft, "submit", {}, key);
+      const claim = submitted?.claims.at(-1);
+      const notice = claim ? t(draft.action === "void" ? "claims.void.done" : "new-claim.sent", { number: claim.number, patient: claim.patient, payer: claim.payer })
+        : submitted ? "" : t("claims.withheld");
       await (this.#draft ? this.navigate("#/drafts", notice) : this.refresh(notice));
     } });
   }

@@ -78,8 +78,8 @@ class EligibilityPage extends WorkPage {
   #replacement(member: Member): TemplateResult {
     return html`<details><summary>${t("members.replace")}</summary><p>${t("members.replace.effect", { name: member.name })}</p>
       ${actionButton({ label: t("members.replace.confirm"), style: "danger", run: async (key) => {
-        this.#newCard = await this.api.post<NewCard>(`desk/members/${member.id}/replacement`, undefined, key);
-        await this.refresh(t("members.replace.done"));
+        this.#newCard = await this.api.post<NewCard | undefined>(`desk/members/${member.id}/replacement`, undefined, key);
+        await (this.#newCard ? this.refresh(t("members.replace.done")) : this.navigate(`#/${this.#name}`, t("claims.withheld")));
       } })}</details>`;
   }
 

@@ -93,7 +93,9 @@ class ReviewPage extends WorkPage {
       submit: async (values, key) => {
         const chosen = values.text("decision") === "amount" ? { decision: "grant", amount: String(values.number("amount")) } : { decision: values.text("decision") };
         const decision = { ...chosen, reason: values.text("reason"), reviewed: true };
-        const { state, granted } = await this.api.post<{ state: string; granted: string | null }>(`claims/${claim.id}/decision`, decision, key);
+        const summary = await this.api.post<{ state: string; granted: string | null } | undefined>(`claims/${claim.id}/decision`, decision, key);
+        if (!summary) return this.navigate(`#/${this.name}`, t("claims.withheld"));
+        const { state, granted } = summary;
         const outcome = decision.decision === "deny" || state === "denied" ? "denied" : state === "failed" || state === "pended" ? state : "granted";
         const isOwed = outcome === "granted" && claim.use === "claim" && granted !== null;
         const owed = isOwed ? t("adjudication.owed", { amount: formatMoney(Number(granted), claim.currency) }) : "";

@@ -129,6 +129,7 @@ export default {
   "claims.void": "Diese Abrechnung stornieren",
   "claims.void.effect": "Das lässt sich nicht rückgängig machen. Eine bereits geleistete Zahlung fordert der Kostenträger zurück.",
   "claims.void.confirm": "Stornieren",
+  "claims.withheld": "Die Änderung wurde gespeichert, aber Sie können diese Person nicht mehr sehen.",
   "claims.void.done": "{number} wurde storniert.",
   "denials.nav": "Ablehnungen",
   "denials.title": "Ablehnungen",

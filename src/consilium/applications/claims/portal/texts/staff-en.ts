@@ -129,6 +129,7 @@ export default {
   "claims.void": "Void this claim",
   "claims.void.effect": "This cannot be undone. If the claim has been paid, the payer recoups the payment.",
   "claims.void.confirm": "Void claim",
+  "claims.withheld": "The change has been saved, but you can no longer see this patient.",
   "claims.void.done": "{number} has been voided.",
   "denials.nav": "Denials",
   "denials.title": "Denials",

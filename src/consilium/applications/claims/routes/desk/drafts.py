@@ -179,7 +179,12 @@ async def submit_draft(context: Context, request: Request) -> Response:
         if view.status != "ready":
             raise DRAFT_INCOMPLETE(", ".join(review.problems) or f"the draft's status is {view.status}")
         await carry_out(presenter.office, review, context.desk.log_read)
-    return await _respond(presenter, number)
+    try:
+        return await _respond(presenter, number)
+    except Refused as refusal:
+        if refusal.code not in (UNKNOWN_CLAIM.code, NOT_PERMITTED.code):
+            raise
+        return presenter.response(None)  # The patient has blocked the caller, or was erased, meanwhile.
 
 
 def _with_content(review: Review, changes: DraftChanges) -> Draft:

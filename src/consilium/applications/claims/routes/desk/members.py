@@ -124,9 +124,12 @@ async def submit_claim(context: Context, request: Request) -> Response:
     header = claim_form.Header(claims_context.session.identity, number, claims_context.today)
     bill = claim_form.bill_of(form, header, known_cover, plan, corrected_claim)
     claim = await submission.submit(claims_context, context.desk.log_read, bill, known_cover.view.look)
-    status = await claims_context.load_status(claim)
+    if not (statuses := await claims_context.load_statuses([claim.id])):
+        return presenter.response(None)  # The claim was submitted, and an erasure has deleted it since.
     # The clerk has just entered the claim, so its category does not hide it.
-    return presenter.response(presenter.claim(status, presenter.member(known_cover, claims_context.today)))
+    return presenter.response(
+        presenter.claim(statuses[0], presenter.member(known_cover, claims_context.today))
+    )
 
 
 async def replace_lost_card(context: Context, request: Request) -> Response:
@@ -137,7 +140,7 @@ async def replace_lost_card(context: Context, request: Request) -> Response:
         card = await replace_card(claims_context.session, claims_context.book, lost_cover)
     members = await presenter.members(await claims_context.book.cards_of(card.look))
     if card.look not in members:  # The patient has blocked the caller, or was erased, meanwhile.
-        raise RouteError(UNKNOWN_CARD(), 404)
+        return presenter.response(None)
     return presenter.response(DeskCard(members[card.look], card.shown.code, card.code))
 
 

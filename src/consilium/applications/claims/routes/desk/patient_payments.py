@@ -33,7 +33,8 @@ async def record_payment(context: Context, request: Request) -> Response:
     """Record a payment. Until the payer has stated the patient's share, the charge limits the amount."""
     presenter, received = await Presenter.of(context), request.value
     claim = await _own_claim(presenter, request.path["id"])
-    view = await _view(presenter, claim)
+    if (view := await _view(presenter, claim)) is None:
+        raise UNKNOWN_CLAIM(claim.id.hex())
     if view.use != "claim" or view.status == "voided":
         raise BAD_PATIENT_PAYMENT("a patient owes nothing for an authorisation or a voided claim")
     # The clerk's time zone may be a day ahead of the gateway's.
@@ -78,11 +79,10 @@ async def _own_claim(presenter: Presenter, reference: str) -> KnownClaim:
     return claim
 
 
-async def _view(presenter: Presenter, claim: KnownClaim) -> DeskClaim:
+async def _view(presenter: Presenter, claim: KnownClaim) -> DeskClaim | None:
+    """Describe a claim, or return None if its patient has blocked the caller, or was erased, meanwhile."""
     views = await presenter.claims(await presenter.office.load_statuses([claim.id]))
-    if not views:
-        raise UNKNOWN_CLAIM(claim.id.hex())
-    return views[0]
+    return views[0] if views else None
 
 
 def _clerk(context: Context) -> str:

@@ -221,6 +221,7 @@ export default {
   "chartBooking.region": "Wo die Person sein wird",
   "chartBooking.region.hint": "Geben Sie den Code eines Landes oder Bundesstaats an, etwa DE oder US-CA.",
   "chartBooking.moves": "Die neue Zeit ersetzt den Termin am {when}.",
+  "chartBooking.withheld": "Der Termin ist gebucht, aber Sie können diese Person nicht mehr sehen.",
   "chartBooking.done": "Der Termin ist für {when} gebucht.",
 
   "walkIn.title": "Ohne Termin anmelden",

@@ -221,6 +221,7 @@ export default {
   "chartBooking.region": "Where the patient will be",
   "chartBooking.region.hint": "Use the code of a country or state, such as DE or US-CA.",
   "chartBooking.moves": "The new time replaces the appointment on {when}.",
+  "chartBooking.withheld": "The appointment is booked, but you can no longer see this patient.",
   "chartBooking.done": "The appointment is booked for {when}.",
 
   "walkIn.title": "Check in without an appointment",
