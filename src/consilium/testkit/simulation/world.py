@@ -21,6 +21,7 @@ from consilium.testkit.simulation.backlog import Backlogs
 from consilium.testkit.simulation.callers import Caller, HttpRefusal
 from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Violation, require
 from consilium.testkit.simulation.facts import is_disturbed, watch_prediction
+from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Disclosure, Fact, Item, Model, Person
 from consilium.testkit.simulation.network import Institution, Network
@@ -78,6 +79,11 @@ class World:
         institution = institutions.get(name) or institutions[self.person(name).institution]
         require(not institution.has_left)
         return institution
+
+    def gateway_time_ms(self, member: str) -> int:
+        """Return the time on the clock of a member's gateway, which may be wrong."""
+        error_s = simulated_loop().clock_errors_s.get(f"{member}'s gateway", 0)
+        return self.model.now_ms() + int(error_s * 1_000)
 
     @property
     def members(self) -> list[str]:

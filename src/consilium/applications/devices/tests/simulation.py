@@ -21,7 +21,6 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
-from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.model import Disclosure, Fact, all_of, negate
 from consilium.testkit.simulation.workplaces import (
     FIRST_ITEM_CHANCE,
@@ -65,7 +64,7 @@ class Ward:
 
 def clinic_time_ms(world):
     """Return the time of the clinic's gateway, which also sets the devices' clocks."""
-    return world.model.now_ms() + simulated_loop().clock_errors_s.get(f"{CLINIC}'s gateway", 0) * 1_000
+    return world.gateway_time_ms(CLINIC)
 
 
 def may_see(world, patient):

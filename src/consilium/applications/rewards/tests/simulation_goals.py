@@ -21,7 +21,6 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
-from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Fact, Item
 from consilium.testkit.simulation.workplaces import WITHHELD, SetUp, employ, employee, today
@@ -39,11 +38,6 @@ class Programme:
         self.fill_days = {}
         self.opted_in = defaultdict(Fact)
         self.members, self.vouchers = {}, {}
-
-
-def clock_error_s():
-    """Return how far the clock of the clinic's gateway is ahead."""
-    return simulated_loop().clock_errors_s.get(f"{CLINIC}'s gateway", 0)
 
 
 def fills_of(world, patient):
@@ -171,7 +165,7 @@ class Measure(Action, frozen=True):
         readable_count = sum(world.model.allows(PRESCRIBER, fill) is not False for fill in fills)
         if statins and len(statins["dispenses"]) > readable_count:
             raise Violation(ONLY_ALLOWED, f"{self.patient}'s adherence names a hidden dispense")
-        last_day = datetime.fromtimestamp(world.model.now_ms() / 1_000 + clock_error_s(), UTC).date()
+        last_day = datetime.fromtimestamp(world.gateway_time_ms(CLINIC) / 1_000, UTC).date()
         expected = covered_days([world.state(Programme).fill_days[fill.marker] for fill in fills], last_day)
         if has_consent and report["unknown_reason"]:
             raise Violation(
@@ -216,7 +210,8 @@ class Collect(Action, frozen=True):
         programme, clinic = world.state(Programme), world.identity(CLINIC)
         require(not world.network.faults and programme.opted_in[self.patient].holds)
         status = await sdk.rewards.goal_status(world.patient(self.patient), clinic)
-        wait_s = (require(status.next_check_ms) - world.model.now_ms()) / 1_000 + max(-clock_error_s(), 0)
+        lag_s = max(world.model.now_ms() - world.gateway_time_ms(CLINIC), 0) / 1_000
+        wait_s = (require(status.next_check_ms) - world.model.now_ms()) / 1_000 + lag_s
         await world.network.jump(max(wait_s, 0) + 1)
         await world.network.pause(checks.INTERVAL_S + 10)
         await world.settle()

@@ -20,7 +20,6 @@ from consilium.testkit.simulation.declarations import (
     require,
 )
 from consilium.testkit.simulation.facts import is_disturbed
-from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import Answer, Fact, Item, all_of, negate
 from consilium.testkit.simulation.world import World, describe
@@ -58,16 +57,11 @@ def has_declined(world: World, patient: str, institution: str, topic: str) -> An
     return world.state(Declined).get((patient, institution, topic), Fact()).holds
 
 
-def _gateway_time_ms(world: World, entry: Item) -> int:
-    error_s = simulated_loop().clock_errors_s.get(f"{entry.author}'s gateway", 0)
-    return world.model.now_ms() + int(error_s * 1_000)
-
-
 def _due_markers(world: World) -> list[str]:
     return [
         marker
         for marker, deadline_ms in world.state(WaitingEntries).items()
-        if deadline_ms <= _gateway_time_ms(world, world.model.items[marker])
+        if deadline_ms <= world.gateway_time_ms(world.model.items[marker].author)
     ]
 
 
@@ -93,7 +87,7 @@ def filing(world: World, source: Item, resource_type: str) -> Iterator[Item]:
                 entry.filed.holds = entry.stored.holds = None
     if is_wanted and source.stored.holds and not entry.filed.holds:
         entry.filed.holds = True
-        world.state(WaitingEntries)[entry.marker] = _gateway_time_ms(world, entry) + DELAY_MS
+        world.state(WaitingEntries)[entry.marker] = world.gateway_time_ms(entry.author) + DELAY_MS
 
 
 async def read_as_colleague(world: World, reader: str, entry: Item) -> None:
