@@ -1,10 +1,13 @@
-"""The erasure of single records deletes their copies in the review queue."""
+"""The erasure of single records or of a category deletes their copies in the review queue."""
 
 import hashlib
 import json
 
 import pytest
+from msgspec.structs import replace
 
+from consilium.contracts.erasure.erasure_types import Erased
+from consilium.contracts.records import records
 from consilium.ingest import review_erasure
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, canonical_content
 from consilium.ingest.matching.journal import IntakeJournal
@@ -14,8 +17,11 @@ from consilium.ingest.review import items
 from consilium.ingest.review.bundles import encode_changes
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.node.app import erasures
 from tests.unit.ingest.review.review_store_fixtures import NORA, enrol, finding, number, stored_originals
+from tests.unit.node.custody.replication_fixtures import COMPARTMENT, ERASURE, PATIENT, Chain
 
 ROOT, ERASED, KEPT = b"r" * 32, b"e" * 16, b"k" * 16
 MESSAGE, OTHER_MESSAGE = b"MSH|1\rOBX|canary\r", b"MSH|2\rOBX|other\r"
@@ -108,3 +114,29 @@ def test_a_merge_and_a_correction_request_can_still_be_decided(queue):
     assert queue.get(merge_number).description.context == {"assertion": "one"}
     request = queue.get(request_number).description
     assert (request.label, request.context) == (review_erasure.ERASED_TITLE, {"record": ERASED.hex()})
+
+
+def test_the_erasure_of_a_category_deletes_only_the_items_with_its_records(database):
+    chain, hashes, other_compartment = Chain(), Fingerprinter(database.wallet.root, PATIENT), b"o" * 16
+    erased_id, kept_id = (record_number.to_bytes(16, "big") for record_number in (1, 2))
+    chain.anchor(1, b"envelope")
+    kept_record = replace(records.RECORDS.get(chain.state, erased_id), compartment=other_compartment)
+    compartment = records.COMPARTMENTS.get(chain.state, COMPARTMENT)
+    chain._values[records.RECORDS.key(kept_id)] = codec.encode(kept_record)
+    chain._values[records.COMPARTMENTS.key(other_compartment)] = codec.encode(compartment)
+    enrol(database, PATIENT, "1")
+    fingerprints = [
+        RecordFingerprint(record_id, record_id, record_id, b"", 0, b"", source=hashes.original(message))
+        for record_id, message in ((erased_id, MESSAGE), (kept_id, OTHER_MESSAGE))
+    ]
+    IntakeJournal(database).note_recorded(PATIENT, b"", fingerprints, {})
+    queue = ReviewQueue(database)
+    item_number, other_number = hold(queue, MESSAGE), hold(queue, OTHER_MESSAGE)
+    erasures.erase_copies(database, chain, PATIENT)
+    assert queue.original(item_number) == MESSAGE
+
+    chain.erase(Erased(ERASURE, PATIENT, None, [], COMPARTMENT, 0))
+    erasures.erase_copies(database, chain, PATIENT)
+    assert queue.get(item_number).description.message == review_erasure.NOTICE
+    assert (queue.original(item_number), queue.original(other_number)) == (b"", OTHER_MESSAGE)
+    assert len(stored_originals(database)) == 1
