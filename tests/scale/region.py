@@ -146,7 +146,6 @@ def _new_identifiers(batch: int) -> Iterator[None]:
 @asynccontextmanager
 async def open_region(folder: Path, on_error) -> AsyncIterator[Region]:
     """Start the nodes and gateways, and seed every application. Each staff member has every role."""
-    network = Network(folder, Random(0), on_error, NEWEST_PROTOCOL)
     gateways, build = [], server.application
 
     def build_and_keep(*args, **options):
@@ -156,6 +155,8 @@ async def open_region(folder: Path, on_error) -> AsyncIterator[Region]:
     async with AsyncExitStack() as stack:
         stack.enter_context(patch.object(server, "application", build_and_keep))
         stack.enter_context(patch.object(doctor, "open_endpoint", lambda node: True))
+        http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()))
+        network = Network(folder, Random(0), on_error, NEWEST_PROTOCOL, http)
         await network.start(stack)
         await asyncio.gather(*(member.start_gateway() for member in network.members))
         hospitals = await institutions.open_institutions(folder / "cluster", stack)
@@ -167,5 +168,4 @@ async def open_region(folder: Path, on_error) -> AsyncIterator[Region]:
         roles = [CLINICIAN, PRIVACY_OFFICER, REVIEWER, *declared_roles(with_built_in(plugins.routes()))]
         for person in demo.staff_by_role.values():
             await hospitals[person.site].grant(person.wallet.identity, roles)
-        http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()))
         yield Region(network, demo, http, gateways)
