@@ -55,10 +55,10 @@ class Appointments extends WorkPage {
       this.#isWalkInOpen = (target as HTMLDetailsElement).open;
       this.requestUpdate();
     };
-    const checkedIn = (entry: Entry): Promise<void> => {
+    const checkedIn = (entry: Entry | undefined): Promise<void> => {
       this.#isWalkInOpen = false;
       selectedDays.delete(this.shift);
-      return this.refresh(t("appointments.checkedIn", { name: nameOf(entry) }));
+      return this.refresh(entry ? t("appointments.checkedIn", { name: nameOf(entry) }) : t("walkIn.withheld"));
     };
     return html`<details .open=${this.#isWalkInOpen} @toggle=${toggle}><summary>${t("walkIn.title")}</summary>
       ${this.#isWalkInOpen ? html`<cs-walk-in .shift=${this.shift} .checkedIn=${checkedIn}></cs-walk-in>` : nothing}</details>`;

@@ -121,10 +121,10 @@ class Appointments implements ChartExtension {
   }
 
   #walkInPanel(): unknown {
-    const checkedIn = async (entry: Entry): Promise<void> => {
+    const checkedIn = async (entry: Entry | undefined): Promise<void> => {
       await this.refresh();
       this.#page.closePanel("walk-in");
-      this.#open(entry);
+      if (entry) this.#open(entry);
       void this.#page.source.refresh();
     };
     return html`<cs-walk-in .shift=${this.#page.shift} .account=${this.#page.patient} .checkedIn=${checkedIn}></cs-walk-in>`;

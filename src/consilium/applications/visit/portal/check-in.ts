@@ -5,8 +5,11 @@ import { type Api, t } from "consilium-web/portal/parts/kit.ts";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import type { Entry } from "./entries.ts";
 
-/** Posts a check-in or a walk-in. If reception does not confirm it, the gateway's refusal is thrown. */
-export async function postCheckIn(api: Api, path: string, body: object, key: string): Promise<Entry> {
+/**
+ * Posts a check-in or a walk-in. If reception does not confirm it, the gateway's refusal is thrown.
+ * The result is undefined if a block or an erasure has hidden the patient since.
+ */
+export async function postCheckIn(api: Api, path: string, body: object, key: string): Promise<Entry | undefined> {
   try {
     return await api.post<Entry>(path, body, key);
   } catch (error) {

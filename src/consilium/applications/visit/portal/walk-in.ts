@@ -11,7 +11,7 @@ class WalkIn extends Page {
   declare shift: Shift;
   /** The patient whose chart is open. Without one, the form searches for the patient. */
   declare account: string | undefined;
-  declare checkedIn: (entry: Entry) => Promise<void>;
+  declare checkedIn: (entry: Entry | undefined) => Promise<void>;
   #services: Service[] = [];
 
   override async load(): Promise<void> {

@@ -438,9 +438,10 @@ async def _refreshed_response(context: Context, visit_id: bytes) -> Response:
 
 
 async def _response(context: Context, appointment: Appointment) -> Response:
+    """Respond with a changed appointment, or without a body if a block or an erasure has hidden it since."""
     has_diagnoses = "conduct" in context.caller.permissions
-    (entry,) = await worklist.entries(context.desk, [appointment], has_diagnoses=has_diagnoses)
-    return Response(entry, patients=[appointment.patient])
+    entries = await worklist.entries(context.desk, [appointment], has_diagnoses=has_diagnoses)
+    return Response(entries[0], patients=[appointment.patient]) if entries else Response()
 
 
 def _booked_code(appointment: Appointment, services: list[hooks.ListedService]) -> Code | None:

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from consilium.appkit import PatientRequest, fhir_problems, hooks
+from consilium.appkit import PatientRequest, deaths, fhir_problems, hooks
 from consilium.applications.visit import database as store
 from consilium.applications.visit.formats import fhir
 from consilium.applications.visit.model import appointment as model, booking_note
@@ -17,7 +17,7 @@ from consilium.applications.visit.model.appointment import Appointment, Code, Se
 from consilium.applications.visit.model.booking_note import Choice, Letter
 from consilium.applications.visit.routes import appointments as routes
 from consilium.applications.visit.workflows import appointments, calls, encounters
-from consilium.contracts.api import DAY_MS
+from consilium.contracts.api import DAY_MS, classes
 from consilium.database import Database
 from consilium.formats import strict
 
@@ -187,3 +187,12 @@ async def test_a_booking_or_check_in_that_an_erasure_overtakes_succeeds_without_
     database.erase(ADA, [store.SCHEMA])
     response = await routes._refreshed_response(Mock(database=database), BOOKED.visit)
     assert (response.status, response.body) == (None, None)
+
+
+async def test_a_walk_in_that_a_block_overtakes_succeeds_without_a_body(monkeypatch) -> None:
+    monkeypatch.setattr(deaths, "stages", AsyncMock(return_value={}))
+    desk = Mock(withheld_categories=AsyncMock(return_value={ADA: {classes.GENERAL}}))
+    context = Mock(desk=desk, caller=Mock(permissions=()))
+    response = await routes._response(context, replace(ARRIVED, is_walk_in=True))
+    assert (response.status, response.body) == (None, None)
+    desk.log_refusal.assert_called_once_with({ADA})

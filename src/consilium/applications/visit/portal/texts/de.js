@@ -224,6 +224,7 @@ export default {
   "chartBooking.withheld": "Der Termin ist gebucht, aber Sie können diese Person nicht mehr sehen.",
   "chartBooking.done": "Der Termin ist für {when} gebucht.",
 
+  "walkIn.withheld": "Die Person ist angemeldet, aber Sie können sie nicht mehr sehen.",
   "walkIn.title": "Ohne Termin anmelden",
 
   "outcome.title": "Ergebnis",

@@ -224,6 +224,7 @@ export default {
   "chartBooking.withheld": "The appointment is booked, but you can no longer see this patient.",
   "chartBooking.done": "The appointment is booked for {when}.",
 
+  "walkIn.withheld": "The patient is checked in, but you can no longer see this patient.",
   "walkIn.title": "Check in without an appointment",
 
   "outcome.title": "Outcome",
