@@ -282,6 +282,7 @@ def invite(
     }
     summary = f"{out}: invites {name} until {when(ends_ms)}"
     next_step = f"the invitee runs: consilium node join {shlex.quote(out.name)} --address HOST:PORT"
+    next_step += "\nor names this file as `invitation` in member.toml, and applies that"
     if not is_automatic:
         command = shlex.join(
             ["consilium", "network", "invite", str(folder), "--propose", name, "--wallet", str(voting_file)]

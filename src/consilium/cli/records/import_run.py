@@ -450,11 +450,11 @@ def show_imported_files(results: ImportResults, console: Console) -> None:
     wallet_path = next(
         (file_result.wallet for file_result in results if file_result.wallet is not None), None
     )
-    if wallet_path is not None:
+    if wallet_path is not None and wallet_path.exists():
         naming_hint = "the name of a patient's wallet begins with the patient's id"
         console.print(f"In {wallet_path.parent}, {naming_hint}.", markup=False)
-        if not wallet_path.exists():
-            console.print("The wallets are in the database. `consilium patients wallets` lists them.")
+    elif wallet_path is not None:
+        console.print("The wallets are in the database. `consilium patients wallets` lists them.")
     for file_result in results:
         if file_result.found_by:
             console.print(
