@@ -127,6 +127,27 @@ async def run_day(
     meter.take()
     await region.next_day()
     job_reads = meter.take()
+    return job_reads | await run_samples(region, meter, samples, calls, errors)
+
+
+async def run_first_day(
+    region: Region, meter: Meter, samples: Samples, calls: Mapping[str, Sample], errors: list[str]
+) -> None:
+    """Finish the work that new patients cause, and let whatever follows the ledger catch up.
+
+    The jobs file chart entries for the new patients, and the gateway records those in a later batch. That batch must
+    precede the samples. Otherwise its pending writes would expire on a measured day, and its records would lie between
+    the events of the samples' patient, so that a search for her records would have to skip once more.
+    """
+    await region.next_day()
+    await region.finish_work()
+    await run_samples(region, meter, samples, calls, errors)
+
+
+async def run_samples(
+    region: Region, meter: Meter, samples: Samples, calls: Mapping[str, Sample], errors: list[str]
+) -> Reads:
+    """Run every sample, and return what each has read."""
     await samples.log_in()
     for name, call in calls.items():
         with meter.sample(name):
@@ -136,10 +157,9 @@ async def run_day(
                 errors.append(f"{name} failed: {refusal}")
     await region.network.settle()
     sample_reads = {name: counts for name, counts in meter.take().items() if not is_background(name)}
-    await (
-        region.finish_work()
-    )  # The jobs work off what the samples have logged, which is not tomorrow's work.
-    return job_reads | sample_reads
+    # The jobs work off what the samples have logged, which is not tomorrow's work.
+    await region.finish_work()
+    return sample_reads
 
 
 def growth_of(earlier: Reads, small: Reads, large: Reads) -> dict[str, dict[str, list[int]]]:
@@ -168,11 +188,12 @@ async def measure(region: Region, meter: Meter, errors: list[str]) -> dict[str, 
     ]
     calls = samples.all(plain_paths) | unbounded_samples(region)
     day = partial(run_day, region, meter, samples, calls, errors)
-    await day()  # On the first day at each size, whatever follows the ledger catches up.
+    first_day = partial(run_first_day, region, meter, samples, calls, errors)
+    await first_day()
     earlier, small = await day(), await day()
     for _ in range(BATCHES):
         await region.add_patients()
-    await day()
+    await first_day()
     large = await day()
     jobs = [
         f"job {name}.{job.name}"

@@ -9,7 +9,7 @@ import re
 import sqlite3
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, replace
@@ -25,6 +25,7 @@ from aiohttp import web
 from consilium.appkit.routes import Job
 from consilium.client.rpc import RpcClient
 from consilium.gateway.shared import upkeep
+from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger import trie
 from consilium.node.peers.requests import PeerRequests
 from consilium.node.rpc.dispatch import Method
@@ -101,6 +102,7 @@ class Meter:
         self.served: set[str] = set()
         self.started_jobs: set[tuple[str, int]] = set()
         self._running_sample = ""
+        self._round_numbers = count()
 
     @contextmanager
     def sample(self, name: str) -> Iterator[None]:
@@ -168,7 +170,9 @@ class Meter:
                 self.add(DATABASE_STEPS, 2 * row_count)
 
         def counted_connect(address, **options):
-            connection = connect(address, **options)
+            # SQLite also reports steps while it compiles a statement. With a cache, the count would depend on what
+            # the pool's connection has run before.
+            connection = connect(address, **options | {"cached_statements": 0})
             connection.set_progress_handler(partial(self.add, DATABASE_STEPS), 1)
             connection.set_trace_callback(partial(count_whole_table, address, options))
             return connection
@@ -179,24 +183,30 @@ class Meter:
         yield trie, "prove_hash", prove_uncounted
         yield sqlite3, "connect", counted_connect
 
-    def _jobs(self) -> Iterator[tuple[object, str, object]]:
-        """Name the rounds of each periodic job. A job that has its own loop is named after its task."""
-        periodically, create_task = periodic.periodically, SimulatedLoop.create_task
+    def _in_rounds(
+        self, name: str, work: Callable[..., Awaitable[object]]
+    ) -> Callable[..., Awaitable[object]]:
+        """Return a function that calls `work`, and counts each call as one round of a job."""
 
-        round_numbers = count()
+        async def run_round(*args):
+            server = getattr(current_process.get(), "name", "")
+            with _operation(f"{name} @{server} #{next(self._round_numbers)}"):
+                self.add(EVENTS, 0)
+                return await work(*args)
+
+        return run_round
+
+    def _jobs(self) -> Iterator[tuple[object, str, object]]:
+        """Name the rounds of each periodic job. A job that has its own loop is named after its task.
+
+        The ingestion loop is counted in rounds too, because the number of its polls depends on how long a day takes.
+        """
+        periodically, create_task = periodic.periodically, SimulatedLoop.create_task
 
         def named_periodically(interval_s, work, **options):
             caller = sys._getframe(1)
             self.started_jobs.add((caller.f_code.co_filename, caller.f_lineno))
-            name = _job_name(caller, work)
-
-            async def run_round():
-                server = getattr(current_process.get(), "name", "")
-                with _operation(f"{name} @{server} #{next(round_numbers)}"):
-                    self.add(EVENTS, 0)
-                    return await work()
-
-            return periodically(interval_s, run_round, **options)
+            return periodically(interval_s, self._in_rounds(_job_name(caller, work), work), **options)
 
         def create_named_task(loop, coroutine, **options):
             is_peer_request = getattr(coroutine, "cr_code", None) is PeerRequests._serve.__code__
@@ -215,6 +225,8 @@ class Meter:
                 if id(value := getattr(module, "__dict__", {}).get(name)) in replacements:
                     yield module, name, replacements[id(value)]
         yield SimulatedLoop, "create_task", create_named_task
+        for method in (IngestionPipeline._sweep, IngestionPipeline._start_patient_tasks):
+            yield IngestionPipeline, method.__name__, self._in_rounds(f"job {method.__qualname__}", method)
 
     def _connections(self) -> Iterator[tuple[object, str, object]]:
         """Pass the cause from a client to the handler of its request."""
