@@ -382,10 +382,12 @@ class Delivery:
 
     def _add_duty(self, new: NewRecord, part: Part) -> None:
         """Make somebody at the writing institution responsible for a critical result, unless its orderer is."""
+        # After the patient's stop, a follower's item says only that it is outdated, and lacks the new value.
         holders = [
             item
             for item in self._items.values()
-            if item.audience and any(known.record in new.versions for known in item.parts)
+            if item.audience
+            and any(known.record in new.versions and known.change != "outdated" for known in item.parts)
         ]
         if any(item.is_responsible for item in holders):
             return

@@ -168,6 +168,17 @@ async def test_the_writer_must_acknowledge_a_critical_result_without_following_a
     assert (item.is_responsible, [part.value for part in item.parts]) == (True, ["7 mmol/L"])
 
 
+@pytest.mark.parametrize("first_flag", ["HH", "H"])
+async def test_the_writer_must_acknowledge_a_correction_that_a_stopped_follower_cannot_read(
+    practice, first_flag
+):
+    first = await practice.receive(result(NOW, 6, first_flag), author=PRACTICE)
+    practice.do(following.stop, ADA, NOW_MS)
+    await practice.receive(result(NOW, 8, "HH", status="corrected"), author=PRACTICE, replaces=first)
+    (item,) = practice.items(b"", inbox.ALL_CLINICIANS)
+    assert (item.is_responsible, [part.value for part in item.parts]) == (True, ["8 mmol/L"])
+
+
 @pytest.mark.parametrize(
     ("compartment", "receipt_sender", "kinds_at_first", "kinds_later"),
     [
