@@ -8,6 +8,7 @@ from typing import Final, Self
 
 from consilium.config.addresses import GENESIS_FILE
 from consilium.config.layout import CARD_FILE
+from consilium.runtime.retry import Retry
 from consilium.testkit.simulation.actions import people
 from consilium.testkit.simulation.approvals import decide
 from consilium.testkit.simulation.attempts import Procedure
@@ -21,6 +22,7 @@ from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.15
 JOINING_CHANCE: Final = 0.08
+READY_POLL: Final = Retry(first_s=0.1, max_s=1.0, within_s=30.0)
 
 
 async def _admit(world: World) -> Path:
@@ -56,9 +58,14 @@ class Join(Procedure, frozen=True):
         newcomer = await network.add_newcomer(folder, world.stack)
         world.identities[NEWCOMER] = newcomer.identity
         await network.heal()
-        await expect_one_chain(network)
-        if len((await newcomer.rpc.status())["validators"]) != len(network.members):
+
+        async def is_validator() -> bool:
+            return len((await newcomer.rpc.status())["validators"]) == len(network.members)
+
+        # A node is healthy before it has announced that it is ready to vote.
+        if not await READY_POLL.poll(is_validator):
             raise Violation(DRAINED, f"{NEWCOMER} did not become a validator")
+        await expect_one_chain(network)
         # Without one founder, the network can commit a block only if the new member votes.
         await require(network.members[-2].node).stop()
         with network.expecting_progress():
