@@ -40,7 +40,13 @@ async def _read_merged(world: World, reader: str, accounts: tuple[str, str]) -> 
     is_blocked = any(model.is_blocked(account, reader) for account in accounts)
     for account in accounts:
         chart = await _read_chart(world, reader, account)
-        if is_blocked and markers_in(chart):
+        # A blocked clinician still sees their own record until it is on the ledger.
+        queued_markers = {
+            item.marker
+            for item in model.items.values()
+            if item.writer == reader and item.stored.holds is None
+        }
+        if is_blocked and markers_in(chart) - queued_markers:
             raise Violation(ONLY_ALLOWED, f"{reader} read {account}, although a merged account blocks them")
         if any(model.owes(reader, item) for item in model.chart(account)):
             world.expect(DRAINED, reader, items, chart, "the merged chart")
