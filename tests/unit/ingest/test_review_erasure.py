@@ -140,3 +140,12 @@ def test_the_erasure_of_a_category_deletes_only_the_items_with_its_records(datab
     assert queue.get(item_number).description.message == review_erasure.NOTICE
     assert (queue.original(item_number), queue.original(other_number)) == (b"", OTHER_MESSAGE)
     assert len(stored_originals(database)) == 1
+
+
+def test_a_retry_that_fails_after_the_erasure_keeps_the_notice(queue):
+    held_parts, part = HeldParts(queue), Share("ehr", b"", None, [Item(ERASED, "Condition", b"{}")])
+    held_parts.hold(NORA, part, Refused(KEY_ERASED))
+    erase(queue)
+    held_parts.hold(NORA, part, Refused(KEY_ERASED))
+    (notice,) = queue.page(State.OPEN)
+    assert (notice.description.message, notice.description.context) == (review_erasure.NOTICE, {})

@@ -13,6 +13,7 @@ from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import (
     IDENTITY_CONFLICT,
+    NO_ORIGINAL,
     Decision,
     Description,
     Detail,
@@ -319,6 +320,8 @@ def _description(finding: Finding, accounts: Sequence[bytes]) -> Description:
 
 
 def _with_problems(old_description: Description, new_description: Description) -> Description:
+    if (old_description.format, old_description.code) == (NO_ORIGINAL, "erasure.erased"):
+        return old_description  # Only this notice tells the operator that an erasure has deleted the content.
     return msgspec.structs.replace(
         old_description,
         code=new_description.code,
