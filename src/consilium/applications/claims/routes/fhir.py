@@ -201,7 +201,8 @@ async def _process_each(
 ) -> Response:
     """Process each resource of the request in order.
 
-    If the request is a Bundle, the response is a Bundle with an OperationOutcome for each resource that failed.
+    If the request is a Bundle, the response is a Bundle with one entry for each resource. That entry is an
+    OperationOutcome if the resource failed, or if an erasure has deleted its claim since.
     """
     with naming_fields(resource_types[0]):
         document = _document(request, resource_types[0])
@@ -210,6 +211,7 @@ async def _process_each(
             raise BAD_DOCUMENT(
                 f"the Bundle has {len(input_items)} {resource_types[0]} resources; the limit is {CLAIMS_MAX}"
             )
+    is_bundle = len(input_items) > 1 or _resource(request).get("resourceType") == "Bundle"
     results: list[Json] = []
     claims: list[KnownClaim] = []
     for input_item in input_items:
@@ -223,11 +225,11 @@ async def _process_each(
                 raise
             results.append(answers.outcome(refusal, input_item.label))
         else:
-            results += await answers.claim_responses(office, claims[-1:])
-    is_bundle = len(input_items) > 1 or _resource(request).get("resourceType") == "Bundle"
+            responses = await answers.claim_responses(office, claims[-1:])
+            if not responses and not is_bundle:  # An erasure has deleted the claim since it was processed.
+                return Response()
+            results += responses or [answers.erased_outcome()]
     patients = sorted(set((await patients_of(office, claims)).values()))
-    if not is_bundle and not results:  # An erasure has deleted the claim since it was processed.
-        return Response()
     return Response(answers.bundle(results) if is_bundle else results[0], patients=patients)
 
 

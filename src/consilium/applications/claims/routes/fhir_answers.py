@@ -133,6 +133,13 @@ def outcome(refusal: Refused, subject: str) -> Json:
     return operation_outcome
 
 
+def erased_outcome() -> Json:
+    """Build the entry of a Bundle for a write that succeeded before an erasure. It does not name the claim."""
+    text = "This entry was processed, but an erasure has since deleted its claim. Do not send it again."
+    issue = {"severity": "information", "code": "informational", "details": {"text": text}}
+    return {"resourceType": "OperationOutcome", "issue": [issue]}
+
+
 def bundle(resources: Sequence[Json]) -> Json:
     """Build a collection Bundle."""
     entries = {"entry": [{"resource": resource} for resource in resources]} if resources else {}

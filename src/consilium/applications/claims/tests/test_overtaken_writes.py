@@ -12,7 +12,7 @@ from consilium.applications.claims.routes import fhir, provider, service
 from consilium.applications.claims.routes.desk import drafts, members, patient_payments
 from consilium.applications.claims.routes.desk.claim_form import ClaimForm, FormLine
 from consilium.applications.claims.tests import town as towns
-from consilium.applications.claims.tests.resources import raw
+from consilium.applications.claims.tests.resources import bundle, raw
 from consilium.applications.claims.tests.town import CLINIC, PAT, PLAN, TODAY
 from consilium.applications.claims.workflows import patient_payments as payment_workflows
 from consilium.applications.claims.workflows.billing import Billing
@@ -89,6 +89,22 @@ async def test_a_fhir_claim_succeeds(town, monkeypatch):
     run_after(monkeypatch, client, "submit", context.erase)
     assert is_empty_success(await fhir.submit_claims(context, Request("POST", body=raw(claim), value=claim)))
     assert len((await town.news(PLAN)).came) == 1
+
+
+async def test_a_bundle_has_an_entry_for_an_erased_claim(town, monkeypatch):
+    context, claims = StaffContext(town, CLINIC), bundle(towns.billed("1"), towns.billed("2"))
+    run_after(monkeypatch, client, "submit", context.erase)
+    response = await fhir.submit_claims(context, Request("POST", body=raw(claims), value=claims))
+    issues = [entry["resource"]["issue"][0] for entry in response.body["entry"]]
+    assert [issue["severity"] for issue in issues] == ["information", "error"]
+    assert len((await town.news(PLAN)).came) == 1
+
+
+async def test_a_void_returns_the_same_summary_as_a_read(town):
+    context, claim = StaffContext(town, CLINIC), await town.send(towns.billed())
+    response = await provider.void_claim(context, Request("POST", {"id": claim.id.hex()}))
+    assert (response.body.state, response.patients) == ("voided", [PAT])
+    assert response == await provider.read_claim(context, Request("GET", {"id": claim.id.hex()}))
 
 
 async def test_a_void_succeeds_and_a_later_read_finds_no_claim(town, monkeypatch):
