@@ -11,9 +11,10 @@ from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.database.store import KnownClaim
-from consilium.applications.claims.errors import NOT_PERMITTED
+from consilium.applications.claims.errors import NOT_PERMITTED, UNKNOWN_CLAIM
 from consilium.applications.claims.routes.service import patients_of
 from consilium.applications.claims.workflows.payer_match import institution_names
+from consilium.ledger.api import Refused
 
 
 class ClaimSummary(msgspec.Struct, frozen=True):
@@ -62,12 +63,13 @@ async def summary_response(claims_context: ClaimsContext, claim: KnownClaim) -> 
 
 async def response_after_write(claims_context: ClaimsContext, claim: KnownClaim) -> Response:
     """Respond with a changed claim's status, or without a body if an erasure has deleted the claim since."""
-    statuses = await claims_context.load_statuses([claim.id])
-    patients = list((await patients_of(claims_context, [claim])).values())
-    if not statuses or not patients:
+    try:
+        response = await summary_response(claims_context, claim)
+    except Refused as refusal:
+        if refusal.code != UNKNOWN_CLAIM.code:
+            raise
         return Response()
-    (summary,) = await summaries(claims_context, statuses)
-    return Response(summary, patients=patients)
+    return response if response.patients else Response()
 
 
 async def require_visible(context: Context, patient: bytes) -> None:

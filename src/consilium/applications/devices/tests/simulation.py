@@ -62,11 +62,6 @@ class Ward:
     alerted_patients: set = field(default_factory=set)
 
 
-def clinic_time_ms(world):
-    """Return the time of the clinic's gateway, which also sets the devices' clocks."""
-    return world.gateway_time_ms(CLINIC)
-
-
 def may_see(world, patient):
     rule = staff_rule(world, patient, [NURSE], needs_all_categories=True)
     return all_of(rule(world.person(NURSE)), negate(world.person(patient).erased.holds))
@@ -76,7 +71,7 @@ async def upload(world, resource):
     """Send an Observation as the hub's backend service."""
     clinic, key = world.institution(CLINIC), world.state(Ward).key
     claims = {"iss": HUB, "sub": HUB, "aud": f"{clinic.gateway_url}/smart/token", "jti": new_id().hex()}
-    claims["exp"] = clinic_time_ms(world) // 1_000 + 240
+    claims["exp"] = world.gateway_time_ms(CLINIC) // 1_000 + 240
     form = {
         "grant_type": "client_credentials",
         "scope": "__devices.submit",
@@ -173,11 +168,11 @@ class Assign(Action, frozen=True):
         ward, nurse = world.state(Ward), world.http(NURSE)
         # After a clock has been set back, the change would be backdated, and would move earlier readings.
         times_ms = [ward.assigned_ms, *(reading.time_ms for reading in ward.readings.values())]
-        require(clinic_time_ms(world) > max(times_ms))
+        require(world.gateway_time_ms(CLINIC) > max(times_ms))
         try:
             await self._reassign(world, nurse)
         finally:
-            ward.assigned_ms = clinic_time_ms(world)
+            ward.assigned_ms = world.gateway_time_ms(CLINIC)
 
     async def _reassign(self, world, nurse):
         patients = world.state(Ward).patients
@@ -213,7 +208,7 @@ class Measure(Action, frozen=True):
         require(Open.has_run(world) and patient is not None and len(ward.readings) < READINGS_MAX)
         await world.network.pause(0.01)  # The reading is taken after the assignment.
         value = (HIGH_PULSE if self.level == "high" else NORMAL_PULSE) + len(ward.readings)
-        now_ms = clinic_time_ms(world)
+        now_ms = world.gateway_time_ms(CLINIC)  # The gateway sets the devices' clocks.
         require(now_ms > ward.assigned_ms)  # A clock may have been set back.
         resource = {
             "resourceType": "Observation",
