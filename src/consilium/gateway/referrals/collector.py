@@ -21,7 +21,7 @@ from consilium.contracts.access import consent, death, delegation, lost_keys, tr
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
-from consilium.database import member_notices, referrals, staff_merges
+from consilium.database import member_notices, referrals
 from consilium.database.referrals import NOTICE_KINDS, Referral, Role
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import (
@@ -33,6 +33,7 @@ from consilium.formats.fhir.referrals import (
     with_focus,
 )
 from consilium.formats.fhir.values import text
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.referrals.own_records import (
     Content,
     addresses_of,
@@ -73,10 +74,13 @@ _Finding = tuple[Referral, tuple[bytes, ...]]
 class Collector:
     """Adds records to referrals. `on_change` is called when a referral needs a new look."""
 
-    def __init__(self, institution: Session, journal: IntakeJournal, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, institution: Session, journal: IntakeJournal, gate: Gate, on_change: Callable[[], None]
+    ) -> None:
         self._institution = institution
         self._journal = journal
         self._database = journal.database
+        self._gate = gate
         self._on_change = on_change
 
     async def follow(self) -> None:
@@ -122,13 +126,8 @@ class Collector:
         with self._database.read() as transaction:
             return referrals.bookmark(transaction)
 
-    def _known(self, patient: bytes) -> list[Referral]:
+    def _known(self, accounts: Sequence[bytes]) -> list[Referral]:
         with self._database.read() as transaction:
-            return referrals.of_patient(transaction, patient)
-
-    def _known_with_merged(self, patient: bytes) -> list[Referral]:
-        with self._database.read() as transaction:
-            accounts = staff_merges.patient_of(transaction, patient).accounts
             return [
                 referral for account in accounts for referral in referrals.of_patient(transaction, account)
             ]
@@ -146,9 +145,10 @@ class Collector:
         event = entry.event
         is_completion = event.kind == records.COMPLETED.name
         patient = event.subjects[0]
-        # A lifted block also gives back the access to the accounts that staff have merged with this one.
-        find_known = self._known_with_merged if event.kind == consent.REVOKED.name else self._known
-        known = await self._database.query(find_known, patient)
+        # A lifted block also gives back the access to the patient's merged and linked accounts.
+        is_revocation = event.kind == consent.REVOKED.name
+        other_accounts = await self._gate.linked_accounts(patient) if is_revocation else set()
+        known = await self._database.query(self._known, [patient, *sorted(other_accounts)])
         if event.kind == corrections.CORRECTED.name:
             outdated_id = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX).outdated
             return [(referral, ()) for referral in known if outdated_id in referral.records]

@@ -45,7 +45,7 @@ class Referrals:
         reader = ChartReader(custodians, lambda: session.clock_ms)
         self._services = services
         self._has_work = asyncio.Event()
-        self._collector = Collector(session, journal, self._has_work.set)
+        self._collector = Collector(session, journal, services.gate, self._has_work.set)
         self._refresher = Refresher(services, reader, EarlierClasses(journal, session.wallet))
         self.routes = ReferralRoutes(services, Visibility(session, services.gate, reader)).routes
 

@@ -6,10 +6,12 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
-from consilium.database import staff_merges
+from consilium.database import referrals, staff_merges
 from consilium.database.staff_merges import Decision, Merge, MergedPatient
 from consilium.gateway.audit.events import REVIEW, Activity
 from consilium.gateway.audit.trail import AuditTrail
@@ -37,6 +39,7 @@ class MergeService:
     def __init__(
         self, queue: ReviewQueue, institution: Session, staff: Reviewer, audit: AuditTrail | None
     ) -> None:
+        queue.database.prepare(referrals.SCHEMA)
         self._queue = queue
         self._database = queue.database
         self._journal = IntakeJournal(queue.database)
@@ -103,6 +106,9 @@ class MergeService:
                     return current_merge
                 merged_numbers.remove(transaction, current_merge.survivor, current_merge.added_keys)
                 self._queue.hold(finding, is_acknowledged=True)
+                for account in accounts:  # A block in one account no longer withholds the others' referrals.
+                    for referral in referrals.of_patient(transaction, account):
+                        referrals.wake(transaction, replace(referral, withheld=()))
                 return staff_merges.undo(transaction, current_merge, self._decision(reason))
 
         return await self._audited("undone", await self._database.run(store))

@@ -1,6 +1,7 @@
 """The events that give access back wake a patient's waiting referrals."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -9,11 +10,17 @@ from consilium.contracts.access import consent, death, delegation, lost_keys
 from consilium.contracts.people import identity
 from consilium.database import referrals, staff_merges
 from consilium.database.referrals import Referral
+from consilium.gateway.gate import ledger_limits
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.referrals.collector import Collector
+from consilium.gateway.review import merge_service
+from consilium.gateway.review.actions import Reviewer
 from consilium.gateway.shared import bookmarked_events
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.review.store import ReviewQueue
 
-ADA, BEN, REQUEST, NORTH = (letter * 16 for letter in (b"a", b"b", b"r", b"n"))
+ADA, BEN, CLEO, REQUEST, NORTH = (letter * 16 for letter in (b"a", b"b", b"c", b"r", b"n"))
 TOMORROW_MS = 86_400_000
 
 
@@ -42,24 +49,46 @@ async def test_a_waiting_referral_is_requested_again_at_once(database, monkeypat
     monkeypatch.setattr(bookmarked_events, "resume", resume)
     monkeypatch.setattr(bookmarked_events, "collect", collect)
     database.prepare(referrals.SCHEMA)
-    database.prepare(staff_merges.SCHEMA)
     with database.write() as transaction:
         for patient in (ADA, BEN):
             referral = Referral(patient, REQUEST, "recipient", NORTH, withheld=(REQUEST,), is_waiting=True)
             referrals.save(transaction, referral, TOMORROW_MS)
-    await Collector(SimpleNamespace(rpc=None), IntakeJournal(database), lambda: None).follow()
+    await Collector(SimpleNamespace(rpc=None), IntakeJournal(database), Gate(None), lambda: None).follow()
     with database.read() as transaction:
         due_referrals = referrals.due(transaction, 1, 10)
     assert [(referral.patient, referral.withheld) for referral in due_referrals] == [(ADA, ())]
 
 
-async def test_a_lifted_block_wakes_the_referrals_of_a_merged_account(database):
+@pytest.mark.parametrize("relation", ["merged", "linked"])
+async def test_a_lifted_block_wakes_the_referrals_of_the_patients_other_account(
+    database, monkeypatch, relation
+):
     database.prepare(referrals.SCHEMA)
-    database.prepare(staff_merges.SCHEMA)
+    limits = LedgerLimits(SimpleNamespace(rpc=SimpleNamespace(states=AsyncMock(return_value=[]))), database)
     referral = Referral(ADA, REQUEST, "recipient", NORTH)
     with database.write() as transaction:
         referrals.save(transaction, referral, TOMORROW_MS)
-        staff_merges.merge_accounts(transaction, ADA, BEN, staff_merges.Decision("Lee", 0, "One person."))
-    collector = Collector(SimpleNamespace(rpc=None), IntakeJournal(database), lambda: None)
+        if relation == "merged":
+            staff_merges.merge_accounts(transaction, ADA, BEN, staff_merges.Decision("Lee", 0, "One person."))
+    if relation == "linked":
+        link = SimpleNamespace(accounts=(ADA, BEN), other={ADA: BEN, BEN: ADA}.get)
+        limits.add_link(SimpleNamespace(link=link))
+        monkeypatch.setattr(ledger_limits, "is_active", lambda state, link: True)
+    collector = Collector(SimpleNamespace(rpc=None), IntakeJournal(database), Gate(limits), lambda: None)
     entry = EventAt(Cursor(1, 0), SimpleNamespace(kind=consent.REVOKED.name, subjects=[BEN]))
     assert await collector._findings_in(entry) == [(referral, ())]
+
+
+async def test_an_undone_merge_wakes_the_referrals_of_both_accounts(database, monkeypatch):
+    monkeypatch.setattr(merge_service, "records_of", AsyncMock(return_value=[]))
+    institution = SimpleNamespace(rpc=None, clock_ms=1)
+    service = merge_service.MergeService(ReviewQueue(database), institution, Reviewer("Lee"), None)
+    with database.write() as transaction:
+        merge = staff_merges.merge_accounts(transaction, ADA, BEN, staff_merges.Decision("Lee", 0, "Same."))
+        for patient in (ADA, BEN, CLEO):
+            referral = Referral(patient, REQUEST, "recipient", NORTH, withheld=(REQUEST,), is_waiting=True)
+            referrals.save(transaction, referral, TOMORROW_MS)
+    await service.undo(merge.number, "They are two people.")
+    with database.read() as transaction:
+        due_referrals = referrals.due(transaction, 1, 10)
+    assert {referral.patient: referral.withheld for referral in due_referrals} == {ADA: (), BEN: ()}
