@@ -213,24 +213,28 @@ async def _process_each(
             )
     is_bundle = len(input_items) > 1 or _resource(request).get("resourceType") == "Bundle"
     results: list[Json] = []
-    claims: list[KnownClaim] = []
+    patients: set[bytes] = set()
     for input_item in input_items:
         try:
             with naming_fields(resource_types[0]):
                 if isinstance(input_item.parsed, Refused):
                     raise input_item.parsed
-                claims.append(await process(input_item.parsed))
+                claim = await process(input_item.parsed)
         except Refused as refusal:
             if len(input_items) == 1 or not members.is_final(refusal):
                 raise
             results.append(answers.outcome(refusal, input_item.label))
         else:
-            responses = await answers.claim_responses(office, claims[-1:])
-            if not responses and not is_bundle:  # An erasure has deleted the claim since it was processed.
+            # The gate can only withhold the response after a later erasure if the patient is known by now.
+            patients_by_claim = await patients_of(office, [claim])
+            if responses := await answers.claim_responses(office, [claim]):
+                results += responses
+                patients.update(patients_by_claim.values())
+            elif is_bundle:  # An erasure has deleted the claim since it was processed.
+                results.append(answers.erased_outcome())
+            else:
                 return Response()
-            results += responses or [answers.erased_outcome()]
-    patients = sorted(set((await patients_of(office, claims)).values()))
-    return Response(answers.bundle(results) if is_bundle else results[0], patients=patients)
+    return Response(answers.bundle(results) if is_bundle else results[0], patients=sorted(patients))
 
 
 def _resource(request: Request) -> Json:

@@ -100,6 +100,13 @@ async def test_a_bundle_has_an_entry_for_an_erased_claim(town, monkeypatch):
     assert len((await town.news(PLAN)).came) == 1
 
 
+async def test_a_response_names_a_patient_who_was_erased_after_it_was_built(town, monkeypatch):
+    context, claim = StaffContext(town, CLINIC), towns.billed()
+    run_after(monkeypatch, fhir.answers, "claim_responses", context.erase)
+    response = await fhir.submit_claims(context, Request("POST", body=raw(claim), value=claim))
+    assert (response.body["resourceType"], response.patients) == ("ClaimResponse", [PAT])
+
+
 async def test_a_void_returns_the_same_summary_as_a_read(town):
     context, claim = StaffContext(town, CLINIC), await town.send(towns.billed())
     response = await provider.void_claim(context, Request("POST", {"id": claim.id.hex()}))
