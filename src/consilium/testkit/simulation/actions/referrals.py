@@ -72,31 +72,22 @@ def _waiting_readers(world: World, referral: Referral, hospital: str) -> list[st
     """Return the readers who must see the other party's step now.
 
     A new or confirmed consent and a lifted block take effect at once. The gateways notice that a block has expired
-    only at their daily look, and they may also take that long after a vetoed death, or after another account's block.
+    only at their daily look, and they may also take that long after a vetoed death.
     """
     item, now_ms = referral.notice.item, world.model.now_ms()
     if not (readers := _readers(world, hospital, item)):
         referral.access_times_ms.pop(hospital, None)
         return []
+    accounts = {item.patient, *world.model.other_accounts(item.patient, hospital)}
     may_have_lost_access = "death vetoed" in world.person(item.patient).states or any(
-        (block.patient, block.grantee) == (item.patient, hospital)
+        block.patient in accounts
+        and block.grantee == hospital
         and GENERAL in block.categories
         and not block.revoked.holds
         for block in world.model.blocks.values()
     )
-    may_have_lost_access = may_have_lost_access or _may_have_had_other_block(world, item.patient, hospital)
     access_duration_ms = now_ms - referral.access_times_ms.setdefault(hospital, now_ms)
     return [] if may_have_lost_access and access_duration_ms <= REPEAT_MS else readers
-
-
-def _may_have_had_other_block(world: World, patient: str, hospital: str) -> bool:
-    """Return whether an account that is or was joined to a patient's account may ever have blocked a hospital."""
-    model = world.model
-    accounts = model.other_accounts(patient, hospital)
-    for merge in model.merges:
-        if merge.hospital == hospital and merge.is_undone:
-            accounts |= {merge.survivor, merge.retired} - {patient}
-    return any(block.patient in accounts and block.grantee == hospital for block in model.blocks.values())
 
 
 def _is_followed(world: World, referral: Referral) -> bool:
