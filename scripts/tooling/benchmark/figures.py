@@ -138,7 +138,7 @@ def _commit() -> str:
             ["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=True
         ).stdout.strip()
 
-    is_changed = git("status", "--porcelain", "--untracked-files=no", "--", ".", ":!*.md")
+    is_changed = git("status", "--porcelain", "--untracked-files=no", "--", ".", ":!*.md", ":!docs/pictures")
     return git("rev-parse", "--short=9", "HEAD") + ("-modified" if is_changed else "")
 
 
