@@ -7,6 +7,7 @@ import os
 import random
 from collections.abc import Callable
 from functools import cache, partial
+from importlib import import_module
 from itertools import count
 from typing import Any, Final
 
@@ -19,6 +20,8 @@ from consilium.client.crypto import boxes, hybrid
 
 RSA_EXPONENT: Final = 65_537
 _SMALL_FACTORS: Final = math.factorial(2_000)
+_IMPORT_SYSTEM: Final = import_module("importlib._bootstrap")
+_load_module: Final = _IMPORT_SYSTEM._find_and_load_unlocked
 
 Replacement = tuple[object, str, object]
 """An object, the name of one of its attributes, and the attribute's value during a simulation."""
@@ -26,7 +29,8 @@ Replacement = tuple[object, str, object]
 
 def seeded_randomness(seed: str) -> list[Replacement]:
     """Return the replacements for every source of randomness that the product uses."""
-    random_bytes, key_numbers = random.Random(seed).randbytes, count(1)
+    rng = random.Random(seed)
+    random_bytes, key_numbers = rng.randbytes, count(1)
     suite = _SeededSuite(hybrid._suite(), random_bytes)
 
     def box_key_pair() -> tuple[bytes, bytes]:
@@ -44,6 +48,7 @@ def seeded_randomness(seed: str) -> list[Replacement]:
         return ec.derive_private_key(int.from_bytes(random_bytes(curve.key_size // 8 - 1)), curve)
 
     return [
+        (_IMPORT_SYSTEM, "_find_and_load_unlocked", partial(_load_without_drawing, rng)),
         (os, "urandom", random_bytes),
         (random, "_urandom", random_bytes),
         (bindings, "crypto_box_keypair", box_key_pair),
@@ -56,6 +61,20 @@ def seeded_randomness(seed: str) -> list[Replacement]:
         (jws_algs, "ECDSA", partial(ec.ECDSA, deterministic_signing=True)),
         (rsa_key, "generate_private_key", lambda key_size, **_: _rsa_key(next(key_numbers), key_size)),
     ]
+
+
+def _load_without_drawing(rng: random.Random, *arguments: Any) -> Any:
+    """Load a module, and then restore the story's generators.
+
+    For example, `numpy.random` draws 16 bytes when it loads. Only the first story that needs it in a process loads it,
+    so that story would otherwise get different keys and ids than it gets after other stories.
+    """
+    rng_state, global_state = rng.getstate(), random.getstate()
+    try:
+        return _load_module(*arguments)
+    finally:
+        rng.setstate(rng_state)
+        random.setstate(global_state)
 
 
 class _SeededSuite:
