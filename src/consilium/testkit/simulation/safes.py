@@ -17,7 +17,9 @@ from consilium.testkit.simulation.world import World
 
 GRACE_S: Final = 3_600
 """How long a member's earlier key stays valid after the adoption of an offline key."""
+FIRST_RENEWAL_AGE_MS: Final = 90 * DAY_MS
 RENEWAL_AGE_MS: Final = 200 * DAY_MS
+"""Few stories last 200 days, so the first renewal is early. The ledger has room for only three sets of online keys."""
 KEY_AGE_MAX_MS: Final = 300 * DAY_MS
 """Online keys last a year. The margin allows for the waiting periods that actions skip."""
 
@@ -64,6 +66,8 @@ class Safe:
 class Safes(dict[str, Safe]):
     """The safe of each institution that has adopted an offline key."""
 
+    renewal_age_ms: int = FIRST_RENEWAL_AGE_MS
+
 
 def _members_with_safes(world: World) -> list[Institution]:
     return [member for member in world.network.members if member.name in world.state(Safes)]
@@ -90,7 +94,7 @@ class KeyRenewal(Procedure, frozen=True):
 
     @classmethod
     def is_due(cls, world: World, rng: Random) -> bool:
-        return (oldest_key_age_ms(world) or 0) >= RENEWAL_AGE_MS
+        return (oldest_key_age_ms(world) or 0) >= world.state(Safes).renewal_age_ms
 
     @classmethod
     def is_possible(cls, world: World) -> bool:
@@ -102,4 +106,5 @@ class KeyRenewal(Procedure, frozen=True):
             safe = world.state(Safes)[member.name]
             await safe.change_keys("request")
             safe.renewed_ms = world.model.now_ms()
+        world.state(Safes).renewal_age_ms = RENEWAL_AGE_MS
         await finish_key_change(world, members)

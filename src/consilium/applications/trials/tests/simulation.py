@@ -21,6 +21,7 @@ SITE, STATISTICIAN, COMMITTEE, SPONSOR = "North", "South", "East", "West"
 """The statistician is also the pharmacy, the emergency service and the monitoring committee."""
 DATA_READERS = (SITE, STATISTICIAN, SPONSOR)
 RECONSENT_MS = 10 * DAY_MS
+UNBLINDING_CHANCE = 0.2
 
 
 @dataclass
@@ -96,7 +97,7 @@ class Begin(Procedure, frozen=True):
 class AmendForm(Procedure, frozen=True):
     """West enforces a new consent form, which all participants must sign within ten days."""
 
-    weight = 0.3
+    weight = 2
     opening = 0
 
     @classmethod
@@ -171,6 +172,7 @@ class Reconsent(_ParticipantStep, frozen=True):
     """{patient} tries to sign the new form through {actor}."""
 
     actors = (SITE, SPONSOR)
+    urgency = 0.05
 
     @classmethod
     def candidates(cls, world, rng):
@@ -363,6 +365,10 @@ class Unblind(Procedure, frozen=True):
 
     weight = 1
     opening = 0
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return bool(world.state(Trial).id and cls.is_possible(world)) and rng.random() < UNBLINDING_CHANCE
 
     @classmethod
     def is_possible(cls, world):

@@ -113,7 +113,7 @@ class Resign(_Change, frozen=True):
 class Suspend(_Change, frozen=True):
     """The employer suspends {name} on the ledger."""
 
-    weight = 0.3
+    weight = 3
 
     async def perform(self, world: World, person: Person) -> None:
         with world.changing(person.suspended):
@@ -123,7 +123,7 @@ class Suspend(_Change, frozen=True):
 class LoseLicence(_Change, frozen=True):
     """{name} gets a licence, and its issuer revokes it."""
 
-    weight = 0.15
+    weight = 1
 
     async def perform(self, world: World, person: Person) -> None:
         licence = await license_practitioner(world, self.name)
@@ -135,12 +135,13 @@ class LoseLicence(_Change, frozen=True):
 class Reinstate(Action, frozen=True):
     """The employer reinstates {name}."""
 
-    weight = 0.5
+    weight = 3
     name: str
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        return cls(pick(rng, [name for name in world.model.staff if world.person(name).suspended.holds]))
+        suspended_names = [name for name in world.model.staff if world.person(name).suspended.holds]
+        return cls(pick(rng, [name for name in suspended_names if LEFT not in world.person(name).states]))
 
     async def run(self, world: World) -> None:
         person, session = world.person(self.name), world.institution(self.name).session
