@@ -117,7 +117,7 @@ class RpcServer:
             batch_requests_max=section.batch_requests_max,
             on_broken=on_broken,
         )
-        self._sessions: set[Session] = set()
+        self._sessions: dict[Session, None] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._clients = Clients(section.connections_max)
         self._runner: web.AppRunner | None = None
@@ -378,14 +378,14 @@ class RpcServer:
             subscriptions_max=self._section.subscriptions_max,
             slow_timeout_s=self._section.slow_subscriber_timeout_ms / 1_000,
         )
-        self._sessions.add(session)
+        self._sessions[session] = None
         self._clients.follow(
             request.protocol, lambda: session.quiet_since_s, lambda: self._close_idle(session)
         )
         try:
             await session.run()
         finally:
-            self._sessions.discard(session)
+            del self._sessions[session]
         return socket
 
     def _close_idle(self, session: Session) -> None:

@@ -70,4 +70,8 @@ def definition(table: sa.Table, dialect_name: str, schema: str | None) -> tuple[
     options: dict[str, Any] = (
         {"schema_translate_map": {None: schema}, "render_schema_translate": True} if schema else {}
     )
-    return tuple(str(element.compile(dialect=engine.dialect, **options)) for element in elements)
+    table_statement, *index_statements = (
+        str(element.compile(dialect=engine.dialect, **options)) for element in elements
+    )
+    # SQLAlchemy keeps indexes in a set, and SQLite chooses between equally good ones by their order of creation.
+    return (table_statement, *sorted(index_statements))

@@ -158,7 +158,9 @@ class Gate:
             if disclosure.patient and disclosure.type not in LEDGER_TYPES
         ]
         limits = await self._limits(
-            requester, {disclosure.patient for disclosure in chart_disclosures}, may_be_unknown=is_write
+            requester,
+            sorted({disclosure.patient for disclosure in chart_disclosures}),
+            may_be_unknown=is_write,
         )
         for patient, limit in limits.items():
             withheld_disclosures |= await self._forbidden_by(
@@ -305,11 +307,11 @@ class Gate:
         if limit.code or self._ledger is None:
             return set(disclosures)
         denied_records = await self._ledger.denied_records(
-            limit, [disclosure.record for disclosure in disclosures if disclosure.record]
+            limit, sorted(disclosure.record for disclosure in disclosures if disclosure.record)
         )
         forbidden_disclosures = {
             disclosure for disclosure in disclosures if disclosure.record in denied_records
         }
-        for patient in {disclosure.patient for disclosure in forbidden_disclosures}:
+        for patient in sorted({disclosure.patient for disclosure in forbidden_disclosures}):
             self._evict(patient)  # A denial can begin, and an emergency can end, without an event.
         return forbidden_disclosures

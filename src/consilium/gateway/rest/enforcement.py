@@ -76,7 +76,7 @@ async def gate_middleware(
     with disclosures.collecting() as declared_resources:
         response = await handler(request)
     request_facts.report(
-        patients=[disclosure.patient for disclosure in declared_resources if disclosure.patient]
+        patients=sorted(disclosure.patient for disclosure in declared_resources if disclosure.patient)
     )
     requester = request.get(ADMITTED)
     if requester is None:
