@@ -25,13 +25,13 @@ class Deposit(NamedTuple):
     after: bytes | None
 
 
-_batchers: Final[WeakValueDictionary[tuple[RpcClient, bytes], Batcher[Deposit, None]]] = WeakValueDictionary()
+_batchers: Final[WeakValueDictionary[tuple[int, bytes], Batcher[Deposit, None]]] = WeakValueDictionary()
 
 
 async def deposit_together(local_node: RpcClient, institution: bytes, share_deposit: Deposit) -> None:
     """Deposit like `fanout.deposit`, batched with other deposits at this institution that go through `local_node`."""
     batcher = _batchers.setdefault(
-        (local_node, institution), Batcher(_send, DEPOSITS_PER_CALL_MAX, "rpc.busy")
+        (id(local_node), institution), Batcher(_send, DEPOSITS_PER_CALL_MAX, "rpc.busy")
     )
     await batcher.call(share_deposit)
 

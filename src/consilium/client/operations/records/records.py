@@ -73,7 +73,7 @@ DELIVERIES_AT_ONCE: Final = 2 * DEPOSITS_PER_CALL_MAX
 """The number of patients whose key shares one client delivers concurrently. A higher number could make a healthy
 custodian appear unresponsive.
 """
-_deliveries: Final[WeakValueDictionary[RpcClient, asyncio.Semaphore]] = WeakValueDictionary()
+_deliveries: Final[WeakValueDictionary[int, asyncio.Semaphore]] = WeakValueDictionary()
 SHARED_PAYLOADS_MAX: Final = 32
 SHARED_BYTES_MAX: Final = 32 * 1024
 IMPORTS_TOGETHER_MAX: Final = 128
@@ -401,7 +401,7 @@ async def _deliver_shares(
             for epoch in epochs
         )
 
-    async with _deliveries.setdefault(session.rpc, asyncio.Semaphore(DELIVERIES_AT_ONCE)):
+    async with _deliveries.setdefault(id(session.rpc), asyncio.Semaphore(DELIVERIES_AT_ONCE)):
         custodians = {custodian_id: custodian_clients[custodian_id] for custodian_id in shares_by_custodian}
         return await send_to_all(custodians, deliver_to, is_enough, can_spare=is_node_error)
 
