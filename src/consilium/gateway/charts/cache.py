@@ -449,11 +449,11 @@ class OpenCharts:
         for listener in self.listeners:
             listener.close_others()
 
-    def mark_outdated(self, patient: bytes) -> None:
-        """Mark a patient's cached charts as outdated after new records were committed."""
-        self._outdated_keys.update(key for key in self._open_tasks if key[1] == patient)
+    def mark_outdated(self, ledger_id: bytes) -> None:
+        """Mark the charts of a patient, reader or institution as outdated, because more records may be readable."""
+        self._outdated_keys.update(key for key in self._open_tasks if ledger_id in (key[1], key[0][0]))
         for key, cached_chart in self._charts_by_key.items():
-            if key[1] == patient:
+            if ledger_id in (key[1], cached_chart.reader, cached_chart.institution):
                 cached_chart.is_behind = cached_chart.has_news = True
 
     def details(self, requester: FhirRequester, patient: bytes) -> ReadChart | None:

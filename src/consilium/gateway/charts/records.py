@@ -69,9 +69,9 @@ chart whole.
 class ReadChart:
     """A chart and its source records.
 
-    `denied` records are not requested again. `is_behind` means some may be missing. Among the denied, `failed` records
-    were allowed but did not open. `lost` lists the failed
-    records that their custodians lack, and `sensitive` the readable records that are not general.
+    `denied` records are not requested again until the reader's `scope` changes. `is_behind` means some may be missing.
+    Among the denied, `failed` records were allowed but did not open. `lost` lists the failed records that their
+    custodians lack, and `sensitive` the readable records that are not general.
     """
 
     chart: OpenChart
@@ -416,6 +416,9 @@ async def _plan(task: _Task, lines: Sequence[RecordLine]) -> _Plan:
         if record_read[0].record in visible_ids
     ]
     denied_ids = frozenset() if previous is None else previous.denied & visible_ids
+    if previous is not None and previous.scope != scope:
+        # An emergency, a new treatment or a vetoed death may have permitted them since.
+        denied_ids -= {line.record for line in shown_lines if scope.permits(line)}
     new_ids = visible_ids - {record.record for record, _ in reused_reads} - denied_ids
     new_lines = [line for line in shown_lines if line.record in new_ids]
     return _Plan(

@@ -19,7 +19,7 @@ from nacl.utils import random
 from consilium.client.events import EventCursor
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, needed_height
-from consilium.contracts.access import consent, death, emergency, mandates, treatment
+from consilium.contracts.access import consent, death, delegation, emergency, lost_keys, mandates, treatment
 from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import EventKind
@@ -72,9 +72,13 @@ _UPDATE_EVENTS: Final = (
     emergency.DECLARED,
     death.VETOED,
     death.REVERSED,
+    delegation.PASSED_ON,
+    lost_keys.REVIEWED,
+    credentials.ISSUED,
+    teams.JOINED,
 )
-"""Ledger events that add records to a patient's chart or make more of them readable. The patient is the event's first
-subject.
+"""Ledger events that add records to a chart or make more of them readable. The event's first subject is the patient or
+the reader.
 """
 KINDS: Final = tuple(event_kind.name for event_kind in (*_REVOKING_EVENTS, *_GLOBAL_EVENTS, *_UPDATE_EVENTS))
 

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from consilium.client.rpc import Cursor
-from consilium.contracts.access import consent
+from consilium.contracts.access import consent, delegation, lost_keys
 from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import settings
+from consilium.contracts.people import credentials, teams
 from consilium.contracts.records import records
 from consilium.contracts.writing import writing
 from consilium.gateway.charts import watcher
@@ -102,6 +103,10 @@ async def test_each_event_evicts_or_outdates_the_affected_charts(watched: tuple[
     for kind, told in (
         (consent.REVOKED, ("close_of", PATIENT)),
         (records.COMPLETED, ("mark_outdated", PATIENT)),
+        *(
+            (widening_kind, ("mark_outdated", PATIENT))
+            for widening_kind in (delegation.PASSED_ON, lost_keys.REVIEWED, credentials.ISSUED, teams.JOINED)
+        ),
         (settings.CHANGED, ("close_all",)),
     ):
         node.events.put_nowait(Event(kind.name))
