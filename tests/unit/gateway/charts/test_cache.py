@@ -10,17 +10,22 @@ from typing import Any
 import pytest
 
 from consilium.client.crypto.release import RELEASE_VERSION, Release, seal_release
-from consilium.client.operations.consent import consent
+from consilium.client.operations.charts.moving import open_own
+from consilium.client.operations.consent import consent, treatment
+from consilium.client.operations.identity import teams
 from consilium.client.operations.records import corrections, records
+from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.client.rpc import Released
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
 from consilium.contracts.kernel.classes import GENERAL, SUBSTANCE_USE
+from consilium.contracts.records.records import RECORDS
+from consilium.gateway.charts import records as chart_records
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.records import CHART_BYTES_MIN
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import MemoryNetwork, code_of, network, staff
+from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
 from tests.unit.gateway.charts.cache_fixtures import charts_of, fail_second_release, permit, record
 
 MINUTE_MS = 60_000
@@ -195,6 +200,40 @@ async def test_new_records_get_their_own_decision_and_do_not_extend_the_expiry(c
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
     assert after.until_ms == before.until_ms
     assert len({one.decision for one in after if one.record}) == 2
+
+
+@pytest.mark.parametrize("change", ["treatment", "team"])
+async def test_a_denied_record_is_requested_again_only_after_access_widens(care, monkeypatch, change):
+    async def read_own(requester, patient, record_ids):
+        return [
+            await open_own(care.south, own_id, await care.south.state(RECORDS, own_id))
+            for own_id in record_ids
+        ]
+
+    async def types_after_event(subject):
+        await care.catch_up()
+        charts.mark_outdated(subject)
+        return [entry.type for entry in await charts.open(requester, patient)]
+
+    monkeypatch.setattr(chart_records, "_read_own", read_own)
+    patient, clinician = care.petra.identity, await staff(care.south, "dora")
+    await record(care, care.petra)
+    own_payload = Payload(b'{"resourceType": "Goal"}', HeaderFields("Goal", "1", "application/fhir+json"))
+    await records.import_records(care.south, patient, [own_payload])
+    team, _ = await teams.form(care.south, "role")
+    await consent.grant(care.patient, team, ["TREAT"], not_after_ms=later(care))
+    charts, requester = charts_of(care), FhirRequester(care.session(clinician))
+    assert await types_after_event(patient) == ["Patient", "Goal"]
+    care.rpc.calls.clear()
+    assert await types_after_event(patient) == ["Patient", "Goal"]
+    assert "submit" not in care.rpc.calls
+
+    if change == "team":
+        await teams.admit(care.south, team, clinician.identity)
+    else:
+        await treatment.attest(care.south, patient, later(care), witness=care.petra)
+    subject = clinician.identity if change == "team" else patient
+    assert await types_after_event(subject) == ["Patient", "Condition", "Goal"]
 
 
 async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(
