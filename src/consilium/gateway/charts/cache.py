@@ -420,11 +420,12 @@ class OpenCharts:
         self._polls.record_expiry(key)
 
     def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
-        """Evict the charts of a patient, reader or institution, and invalidate those being opened."""
+        """Evict the charts of a patient, reader, institution or grantor, and invalidate those being opened."""
         if self._open_tasks:
             self._eviction_counts[ledger_id] += 1
         for key, cached_chart in list(self._charts_by_key.items()):
-            if ledger_id in (key[1], cached_chart.reader, cached_chart.institution):
+            grantors = cached_chart.read.scope.grantors
+            if ledger_id in (key[1], cached_chart.reader, cached_chart.institution, *grantors):
                 self._evict(key)
         for listener in self.listeners:
             listener.close_of(ledger_id, erased=erased)
@@ -450,10 +451,10 @@ class OpenCharts:
             listener.close_others()
 
     def mark_outdated(self, ledger_id: bytes) -> None:
-        """Mark the charts of a patient, reader or institution as outdated, because more records may be readable."""
+        """Mark the charts of a patient or reader as outdated, because more records may be readable."""
         self._outdated_keys.update(key for key in self._open_tasks if ledger_id in (key[1], key[0][0]))
         for key, cached_chart in self._charts_by_key.items():
-            if ledger_id in (key[1], cached_chart.reader, cached_chart.institution):
+            if ledger_id in (key[1], cached_chart.reader):
                 cached_chart.is_behind = cached_chart.has_news = True
 
     def details(self, requester: FhirRequester, patient: bytes) -> ReadChart | None:

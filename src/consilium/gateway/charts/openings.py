@@ -88,11 +88,13 @@ class WantedRecords:
         named_compartments: The compartments whose records are requested by id, such as those that the chart has.
         fallback_compartments: The compartments to request if no record is allowed, so that the attempt is logged
             whether or not records exist.
+        permitted_compartments: The compartments that the reader is predicted to be allowed.
     """
 
     lines: Sequence[RecordLine]
     named_compartments: Collection[bytes]
     fallback_compartments: Sequence[bytes]
+    permitted_compartments: frozenset[bytes] = frozenset()
 
 
 class Opening:
@@ -151,6 +153,10 @@ class Opening:
     def _has_excerpt(self) -> bool:
         requester = self._requester
         return requester.accepts_excerpt and requester.searched_types <= self._complete_types
+
+    def is_outdated_for(self, wanted: WantedRecords) -> bool:
+        """Return whether the reader's permissions have changed, so that this opening's denials may no longer hold."""
+        return wanted.permitted_compartments != self._wanted.permitted_compartments
 
     def cancel(self) -> None:
         """Stop reading. A waiting request then asks for a new decision."""
@@ -436,6 +442,9 @@ class Openings:
         self.close_ended()
         key = (requester.cache_key, patient)
         earlier_opening = self._openings.pop(key, None)
+        if earlier_opening is not None and earlier_opening.is_outdated_for(wanted):
+            earlier_opening.cancel()
+            earlier_opening = None
         opening = self._openings[key] = earlier_opening or Opening(
             requester, patient, institution, self._custodians, self._clock_ms(), self.on_progress
         )

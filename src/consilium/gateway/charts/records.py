@@ -389,7 +389,7 @@ class ChartReader:
             task.requester,
             task.patient,
             task.institution,
-            WantedRecords(lines, named_compartments, compartments),
+            WantedRecords(lines, named_compartments, compartments, task.scope.permitted),
         )
 
 

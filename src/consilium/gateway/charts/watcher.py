@@ -58,9 +58,10 @@ _REVOKING_EVENTS: Final[tuple[EventKind, ...]] = (
     identity.KEY_REVOKED,
     identity.STATUS_CHANGED,
     sessions.ENDED,
+    teams.JOINED,
     teams.LEFT,
 )
-"""Ledger events that may end the access decisions of one patient or reader, who is the event's first subject."""
+"""Ledger events that may end the access decisions of their first subject: a patient, reader or grantor."""
 _GLOBAL_EVENTS: Final = (settings.CHANGED, roles.ROLES_CHANGED)
 """Events that may end any decision."""
 _UPDATE_EVENTS: Final = (
@@ -75,7 +76,6 @@ _UPDATE_EVENTS: Final = (
     delegation.PASSED_ON,
     lost_keys.REVIEWED,
     credentials.ISSUED,
-    teams.JOINED,
 )
 """Ledger events that add records to a chart or make more of them readable. The event's first subject is the patient or
 the reader.

@@ -127,6 +127,29 @@ async def test_an_event_that_ends_a_decision_evicts_the_chart(care: MemoryNetwor
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
 
 
+async def test_an_event_about_a_grantor_evicts_the_charts_that_the_grant_opened(care: MemoryNetwork) -> None:
+    await record(care, care.petra)
+    parent_consent, clinician = (
+        await permit(care, care.petra, transferable=True),
+        await staff(care.west, "dora"),
+    )
+    await consent.pass_on(
+        care.south,
+        parent_consent,
+        clinician.identity,
+        ["TREAT"],
+        not_before_ms=0,
+        not_after_ms=later(care, 60 * MINUTE_MS),
+    )
+    await care.catch_up()
+    charts = charts_of(care)
+    await charts.open(FhirRequester(care.session(clinician)), care.petra.identity)
+    charts.close_of(care.north.identity)
+    assert len(charts) == 1
+    charts.close_of(care.south.identity)
+    assert len(charts) == 0
+
+
 async def test_a_revocation_while_the_chart_is_opening_takes_effect(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)

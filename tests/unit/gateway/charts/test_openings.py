@@ -100,6 +100,18 @@ async def test_a_refused_chart_names_no_record_either(care: MemoryNetwork) -> No
     assert set(await named_counts(care)) == {None}
 
 
+async def test_an_unfinished_opening_starts_again_when_the_permissions_change(care, custodian):
+    await permit(care, care.petra)
+    charts = charts_of(care)
+    await open_summary(care, charts, custodian)
+    await permit(care, care.petra, compartments="everything")
+    charts.mark_outdated(care.petra.identity)
+    await open_summary(care, charts, custodian)
+    assert await named_counts(care) == [None, None]
+    custodian.may_finish.set()
+    assert types_in(await charts.open(FhirRequester(care.south), care.petra.identity)) == WHOLE_CHART
+
+
 async def test_the_summary_comes_first_and_the_rest_follows_under_the_same_decision(
     care: MemoryNetwork, custodian: Custodian
 ) -> None:

@@ -102,10 +102,11 @@ async def test_each_event_evicts_or_outdates_the_affected_charts(watched: tuple[
     assert node.after == [Cursor(8, -1)]
     for kind, told in (
         (consent.REVOKED, ("close_of", PATIENT)),
+        (teams.JOINED, ("close_of", PATIENT)),
         (records.COMPLETED, ("mark_outdated", PATIENT)),
         *(
             (widening_kind, ("mark_outdated", PATIENT))
-            for widening_kind in (delegation.PASSED_ON, lost_keys.REVIEWED, credentials.ISSUED, teams.JOINED)
+            for widening_kind in (delegation.PASSED_ON, lost_keys.REVIEWED, credentials.ISSUED)
         ),
         (settings.CHANGED, ("close_all",)),
     ):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -36,7 +36,7 @@ class Scope:
     `denied` lists the compartments in which the reader may not even read their institution's own records.
     `has_general_consent` is like `has_all_general`, but ignores the single records that the patient has withheld.
     `blocked` lists the compartments that the patient has denied to the reader by name. It equals `denied` unless the
-    reader is an institution, which can always read its own records.
+    reader is an institution, which can always read its own records. `grantors` granted the consents that apply.
     """
 
     general: tuple[bytes, ...] = ()
@@ -46,6 +46,7 @@ class Scope:
     denied: frozenset[bytes] = frozenset()
     has_general_consent: bool = False
     blocked: frozenset[bytes] = frozenset()
+    grantors: frozenset[bytes] = field(default=frozenset(), compare=False)
 
     @property
     def has_all_general(self) -> bool:
@@ -134,6 +135,7 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
         for compartment in general_ids
     )
     return Scope(
+        grantors=frozenset(consent.granted_by for _, consent in facts.consents),
         general=general_ids,
         sensitive=tuple(
             compartment for compartment, is_general in is_general_by_compartment.items() if not is_general
