@@ -57,7 +57,7 @@ def build_status(
             "ending": services.expiry.status,
             "wallet": lambda: {} if wallet is None else wallet.status(),
             "replication": services.custody.durability.status,
-            "repair": services.custody.repair_status,
+            "repair": partial(_repair_status, services),
             "letters": institution.private_data_totals,
             "evidence": lambda: kernel.evidence.seen,
             "voting": kernel.restart.status,
@@ -81,6 +81,11 @@ def build_status(
         names=members.names,
         clock_ahead_ms=resources.test_ahead_ms,
     )
+
+
+def _repair_status(services: Services) -> dict[str, Any]:
+    status = services.custody.repair_status()
+    return status and status | {"checking_letters": services.institution.private_data_repair.is_pending}
 
 
 def _recovery_status(kernel: Kernel, services: Services) -> dict[str, Any]:

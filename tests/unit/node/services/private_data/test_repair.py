@@ -119,6 +119,23 @@ async def test_an_offline_validators_copy_is_replaced_only_after_the_wait(networ
     assert len(network.holders()) == 3
 
 
+async def test_repair_is_pending_from_a_peers_restart_until_its_copy_is_replaced(network, monkeypatch):
+    holder, restored = network.repairs[:2]
+    for node_repair in (holder, restored):
+        monkeypatch.setattr(node_repair, "_is_current", lambda: True)
+    await holder._check_if_due()
+    assert (holder.is_pending, restored.is_pending) == (False, True)
+    network.nodes[1].index.remove([letter_digest(TEXT)])
+    await restored._check_if_due()
+    assert (holder.is_pending, restored.is_pending) == (True, False)
+    network.online.remove(bytes([3]) * 32)
+    await holder._check_if_due()
+    assert (holder.is_pending, network.holders()) == (True, [0])
+    network.online.add(bytes([3]) * 32)
+    await holder._check_if_due()
+    assert (holder.is_pending, len(network.holders())) == (False, 2)
+
+
 async def test_a_new_copy_keeps_the_lockout_and_the_binding(link_network):
     for number in range(TRIES_MAX):
         with pytest.raises(Refused):
