@@ -60,7 +60,7 @@ def next_consent_name(world: World) -> str:
 
 
 def permits_research(world: World) -> dict[str, Answer]:
-    """Return for each patient whether RESEARCHER may use their general records now. A death does not end that."""
+    """Return for each patient whether RESEARCHER may use their general records now."""
     model, consents = world.model, world.state(ResearchConsents)
     return kept_current(
         lambda: {
@@ -70,6 +70,7 @@ def permits_research(world: World) -> dict[str, Answer]:
                 # The product cannot check a table's row against the withholding of a single record.
                 WITHHOLDING not in world.person(patient).states,
                 negate(world.person(patient).erased.holds),
+                negate(model.is_dead(patient)),
             )
             for patient in model.accounts
         }
