@@ -81,18 +81,21 @@ class PrivateDataRepair:
         )
         self._greeted_peers: set[bytes] = set()
         self._checked_network: object = None
-        self._is_unfinished = False
+        self._is_checking = False
         self._next_check_s = 0.0
         self._silent_since_s: dict[bytes, float] = {}
 
     @property
     def is_pending(self) -> bool:
-        """Whether an item may lack its second copy, or a peer has yet to hear that this node has restarted."""
+        """Whether a check is due or running, or this node has yet to tell a peer that it has restarted.
+
+        An incomplete check does not count, because it waits an hour for a validator that may never return.
+        """
         peers = set(capable_peers(self._peers, self._capabilities_of, CAPABILITY))
         if not peers <= self._greeted_peers:
             return True
         can_copy = bool(self._index.totals.letters and peers & self._validators().keys())
-        return can_copy and (self._is_unfinished or self._network() != self._checked_network)
+        return can_copy and (self._is_checking or self._network() != self._checked_network)
 
     async def run(self) -> None:
         """Answer peers and check the copies, until cancelled."""
@@ -135,9 +138,12 @@ class PrivateDataRepair:
             return
         network = self._network()
         if network != self._checked_network or monotonic_s() >= self._next_check_s:
-            self._checked_network, self._is_unfinished = network, True
-            self._is_unfinished = not await self.check()
-            self._next_check_s = monotonic_s() + (RETRY_S if self._is_unfinished else CHECK_EVERY_S)
+            self._checked_network, self._is_checking = network, True
+            try:
+                is_complete = await self.check()
+            finally:
+                self._is_checking = False
+            self._next_check_s = monotonic_s() + (CHECK_EVERY_S if is_complete else RETRY_S)
 
     def _network(self) -> object:
         return self._peers.connected(), self._validators()

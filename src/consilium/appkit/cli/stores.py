@@ -75,7 +75,7 @@ class StoreLocation:
             try:
                 return self._remove_empty_folder(open_at(self.path, schema, self.signer, files))
             except Refused as refusal:
-                # After `keys replace`, somebody else's wallet looks like an outdated copy of the institution's.
+                # After `keys replace`, any other wallet looks like an outdated copy of the institution's.
                 if refusal.code not in ("database.foreign", "database.wallet_outdated"):
                     raise
         return self._remove_empty_folder(open_at(self.path, schema, self.node.institution(), files))

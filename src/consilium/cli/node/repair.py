@@ -88,7 +88,7 @@ def outstanding(status: Mapping[str, Any], height: int) -> str:
     }
     outstanding_parts = [f"{count} {label}" for label, count in counts.items() if count]
     if repair.get("checking_letters"):
-        outstanding_parts.append("prescriptions, bookings and other private data may lack their second copy")
+        outstanding_parts.append("the node is checking the copies of prescriptions and other private data")
     if repair["waiting_for"]:
         outstanding_parts.append(f"no cooperation from {', '.join(repair['waiting_for'])}")
     return "; ".join(outstanding_parts) or ("the last changes are being applied" if repair["pending"] else "")

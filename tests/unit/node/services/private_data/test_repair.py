@@ -119,7 +119,7 @@ async def test_an_offline_validators_copy_is_replaced_only_after_the_wait(networ
     assert len(network.holders()) == 3
 
 
-async def test_repair_is_pending_from_a_peers_restart_until_its_copy_is_replaced(network, monkeypatch):
+async def test_repair_is_pending_from_a_peers_restart_until_the_copies_are_checked(network, monkeypatch):
     holder, restored = network.repairs[:2]
     for node_repair in (holder, restored):
         monkeypatch.setattr(node_repair, "_is_current", lambda: True)
@@ -130,8 +130,9 @@ async def test_repair_is_pending_from_a_peers_restart_until_its_copy_is_replaced
     assert (holder.is_pending, restored.is_pending) == (True, False)
     network.online.remove(bytes([3]) * 32)
     await holder._check_if_due()
-    assert (holder.is_pending, network.holders()) == (True, [0])
+    assert (holder.is_pending, network.holders()) == (False, [0])  # A stopped validator blocks no operator.
     network.online.add(bytes([3]) * 32)
+    assert holder.is_pending
     await holder._check_if_due()
     assert (holder.is_pending, len(network.holders())) == (False, 2)
 
