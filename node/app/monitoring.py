@@ -84,8 +84,11 @@ def build_status(
 
 
 def _repair_status(services: Services) -> dict[str, Any]:
-    status = services.custody.repair_status()
-    return status and status | {"checking_letters": services.institution.private_data_repair.is_pending}
+    status, private_data_repair = services.custody.repair_status(), services.institution.private_data_repair
+    return status and status | {
+        "checking_letters": private_data_repair.is_pending,
+        "letters_at_risk": private_data_repair.may_lack_copies,
+    }
 
 
 def _recovery_status(kernel: Kernel, services: Services) -> dict[str, Any]:

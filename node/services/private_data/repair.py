@@ -82,6 +82,7 @@ class PrivateDataRepair:
         self._greeted_peers: set[bytes] = set()
         self._checked_network: object = None
         self._is_checking = False
+        self._is_complete = False
         self._next_check_s = 0.0
         self._silent_since_s: dict[bytes, float] = {}
 
@@ -96,6 +97,12 @@ class PrivateDataRepair:
             return True
         can_copy = bool(self._index.totals.letters and peers & self._validators().keys())
         return can_copy and (self._is_checking or self._network() != self._checked_network)
+
+    @property
+    def may_lack_copies(self) -> bool:
+        """Whether another validator should hold a copy of a local item, and no current check has confirmed one."""
+        needs_copies = bool(self._index.totals.letters and self._validators().keys() - {self._node_key})
+        return needs_copies and (not self._is_complete or self._network() != self._checked_network)
 
     async def run(self) -> None:
         """Answer peers and check the copies, until cancelled."""
@@ -140,10 +147,10 @@ class PrivateDataRepair:
         if network != self._checked_network or monotonic_s() >= self._next_check_s:
             self._checked_network, self._is_checking = network, True
             try:
-                is_complete = await self.check()
+                self._is_complete = await self.check()
             finally:
                 self._is_checking = False
-            self._next_check_s = monotonic_s() + (CHECK_EVERY_S if is_complete else RETRY_S)
+            self._next_check_s = monotonic_s() + (CHECK_EVERY_S if self._is_complete else RETRY_S)
 
     def _network(self) -> object:
         return self._peers.connected(), self._validators()

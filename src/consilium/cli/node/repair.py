@@ -35,18 +35,26 @@ def wait_repaired(
     """Wait until a running node has caught up and has finished repairing envelopes and key shares.
 
     Each node answers only for itself, so run this at every member. The command reports the envelopes that no
-    member has, and does not wait for them.
+    member has and private data without a confirmed second copy, and does not wait for them.
     """
     status = asyncio.run(_wait(node, timeout_s, report))
-    lost_count, message = status["repair"].get("lost_envelopes", 0), "Repair is complete."
+    lost_count = status["repair"].get("lost_envelopes", 0)
+    may_lack_copies = status["repair"].get("letters_at_risk", False)
+    problems = []
     if lost_count:
-        message = (
-            f"Repair has ended, but no member has the envelope of {plural(lost_count, 'record')}. List them with "
+        problems.append(
+            f"no member has the envelope of {plural(lost_count, 'record')}. List them with "
             f"`consilium backup missing {node}`, and restore them from a backup or import them again."
         )
-    report.answer(
-        Answer({"repaired": True, "height": status["height"], "lost_envelopes": lost_count}, message)
-    )
+    if may_lack_copies:
+        problems.append(
+            "this node may hold the only copy of a prescription or other private data, because a validator did "
+            "not answer or did not store it. Before you restore or remove this node, start or remove any stopped "
+            "validator, and run this command again."
+        )
+    fields = {"height": status["height"], "lost_envelopes": lost_count, "letters_at_risk": may_lack_copies}
+    message = f"Repair has ended, but {' Also, '.join(problems)}" if problems else "Repair is complete."
+    report.answer(Answer({"repaired": True, **fields}, message))
 
 
 async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str, Any]:

@@ -137,6 +137,20 @@ async def test_repair_is_pending_from_a_peers_restart_until_the_copies_are_check
     assert (holder.is_pending, len(network.holders())) == (False, 2)
 
 
+async def test_a_copy_is_in_doubt_while_its_holder_is_silent(network, monkeypatch):
+    holder, second_holder_key = network.repairs[0], bytes([1]) * 32
+    monkeypatch.setattr(holder, "_is_current", lambda: True)
+    await holder._check_if_due()
+    assert not holder.may_lack_copies
+    network.online.remove(second_holder_key)
+    assert holder.may_lack_copies
+    await holder._check_if_due()
+    assert (holder.is_pending, holder.may_lack_copies) == (False, True)
+    network.online.add(second_holder_key)
+    await holder._check_if_due()
+    assert not holder.may_lack_copies
+
+
 async def test_a_new_copy_keeps_the_lockout_and_the_binding(link_network):
     for number in range(TRIES_MAX):
         with pytest.raises(Refused):
