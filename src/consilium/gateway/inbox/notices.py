@@ -14,6 +14,7 @@ from consilium.formats import strict
 from consilium.formats.fhir import display, orders
 from consilium.formats.fhir.referrals import RESULT_TYPES
 from consilium.formats.fhir.values import code, codes, parts, text
+from consilium.gateway.bulk.summary.results import value_text
 from consilium.gateway.charts.chart import Entry
 from consilium.ingest.matching.care_events import INPATIENT_CLASSES
 from consilium.ingest.matching.fingerprints import Stage, original_bytes, stage_of
@@ -126,15 +127,11 @@ def _title(resource: Resource) -> str:
 
 def _value(observation: Resource) -> str:
     """Return a result's value and those of its components. A critical component comes first."""
-
-    def own_value(element: Resource) -> str:
-        return display.join(
-            display.value_text(name, element[name]) for name in element if name.startswith("value")
-        )
-
     components = sorted(parts(observation.get("component")), key=lambda part: not orders.critical_flag(part))
-    labelled_values = (f"{display.concept_text(part.get('code'))} {own_value(part)}" for part in components)
-    return display.join([own_value(observation), *labelled_values])
+    labelled_values = (
+        display.join([display.concept_text(part.get("code")), value_text(part)], " ") for part in components
+    )
+    return display.join([value_text(observation), *labelled_values])
 
 
 def _attachments(document: Resource) -> list[dict[str, Any]]:

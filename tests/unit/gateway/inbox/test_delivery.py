@@ -349,3 +349,26 @@ async def test_a_generated_health_card_is_no_letter(practice):
     assert practice.kinds() == []
     await practice.receive(letter(NOW, "11369-6"))
     assert practice.kinds() == ["letter"]
+
+
+@pytest.mark.parametrize(
+    ("elements", "shown"),
+    [
+        ({"dataAbsentReason": {"text": "Indeterminate"}}, "no value (Indeterminate)"),
+        ({"valueQuantity": {"unit": "mmol/L"}}, "no value"),
+        ({"valueSampledData": {"data": "1 2"}}, "sampled data, which only the source shows"),
+        ({}, ""),
+    ],
+)
+async def test_a_result_or_component_without_a_value_says_why(practice, elements, shown):
+    observation = result(NOW)
+    del observation["valueQuantity"]
+    components = [
+        {"code": {"text": "Phenotype"}, **elements},
+        {"code": {"text": "Gene studied"}, "valueString": "TPMT"},
+    ]
+    await practice.receive(observation | elements, observation | {"component": components})
+    assert {part.value for item in practice.items() for part in item.parts} == {
+        shown,
+        f"Phenotype {shown}".strip() + ", Gene studied TPMT",
+    }
