@@ -80,7 +80,7 @@ class ObjectClient:
             from aiobotocore.config import AioConfig
             from aiobotocore.session import get_session
         except ImportError:
-            raise Refused("vault.no_client", "pip install 'consilium[s3]'") from None
+            raise Refused("vault.no_client", "run `pip install '.[s3]'` in a clone of Consilium") from None
         self._bucket = address.bucket
         self._prefix = address.prefix
         self._problem = ""

@@ -13,7 +13,16 @@ from consilium.appkit import contract_digests, plugins
 from consilium.cli.error_catalogue import MODULES, load_all
 from consilium.contracts.kernel.operation import Refusal
 from scripts.tooling.docs.handlers import outcomes
-from tests.architecture.rules import FLOORS, PACKAGE, agreed_files, parse, product_files, source_of, walk
+from tests.architecture.rules import (
+    FLOORS,
+    PACKAGE,
+    PROJECT,
+    agreed_files,
+    parse,
+    product_files,
+    source_of,
+    walk,
+)
 from tests.support.tables import for_each
 
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
@@ -194,3 +203,10 @@ def test_an_applications_client_errors_are_all_declared_and_raised(name: str) ->
     # Or it is handed to a shared reader, which raises it: `Document(raw, BAD_DOCUMENT)`.
     raised = r"raise (?:RouteError\(\s*)?{0}\(|\([^()]*, {0}\)"
     assert [constant for constant in found if not re.search(raised.format(constant), own)] == []
+
+
+def test_no_message_advises_installing_an_extra_from_a_package_index() -> None:
+    """Consilium is not on PyPI, so its name would install somebody else's package."""
+    scripts = [*(PROJECT / "web/portal").rglob("*.ts"), *(PACKAGE / "applications").rglob("*.[jt]s")]
+    paths = [*PATHS.values(), *scripts]
+    assert [path for path in paths if "consilium[" in path.read_text(encoding="utf-8")] == []

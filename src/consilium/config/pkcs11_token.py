@@ -89,7 +89,9 @@ def _session(
     try:
         import pkcs11
     except ImportError:
-        raise Refused("wallet.no_token", "the library is missing; install `consilium[pkcs11]`") from None
+        raise Refused(
+            "wallet.no_token", "the library is missing; run `pip install '.[pkcs11]'` in a clone of Consilium"
+        ) from None
     # A process can initialise a library only once, so all paths to it must have one spelling.
     library = os.path.realpath(module) if "/" in module else module
     pin_errors = (

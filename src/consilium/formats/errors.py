@@ -21,8 +21,7 @@ AREAS: Final = {
         ),
         "dicom.not_installed": CatalogueEntry(
             "DICOMweb needs pydicom, an optional extra that is not installed.",
-            "Run `pip install 'consilium[imaging]'`, or `pip install '.[imaging]'` in a clone, and restart the "
-            "gateway.",
+            "Run `pip install '.[imaging]'` in a clone, and restart the gateway.",
         ),
         "dicom.unmatched_patient": CatalogueEntry(
             "The images cannot be matched to exactly one registered patient.",

@@ -826,7 +826,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "vault.no_client": _entry(
             "`[s3]` names a bucket, and the client for object stores, an optional extra, is not installed.",
-            "Run `pip install 'consilium[s3]'`, or leave `[s3] bucket` empty to keep envelopes on the node's disk.",
+            "Run `pip install '.[s3]'` in a clone, or leave `[s3] bucket` empty to keep envelopes on the node's disk.",
         ),
         "vault.no_room": _entry(
             "The vault's disk has too little free space for the envelope.",

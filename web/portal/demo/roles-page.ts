@@ -107,7 +107,7 @@ class DemoRoles extends Part {
       <h3>${translated(role.title)}</h3>
       <p class="soft">${role.person}, ${role.institution}</p>
       <p>${translated(role.description)}</p>
-      ${role.missing_extra ? html`<p class="told">${t("demo.extra")} <code>pip install 'consilium[${role.missing_extra}]'</code></p>` : nothing}
+      ${role.missing_extra ? html`<p class="told">${t("demo.extra")} <code>pip install '.[${role.missing_extra}]'</code></p>` : nothing}
       ${role.link && role.codes.length ? html`<details><summary>${t("demo.codes")}</summary>${role.codes.map(({ label, code }) => this.#code(translated(label), visibleCode(code)))}</details>` : nothing}
       ${role.link ? html`<a class="button second" href=${role.link} target="_blank" rel="noopener">${t("demo.login", { name: role.person })}</a>`
         : html`<p class="role-waiting">${tag(t(this.#hasFailed ? "demo.unavailable" : "demo.waiting"))}</p>`}

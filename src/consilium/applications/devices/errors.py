@@ -88,7 +88,7 @@ NOT_PROVED: Final = Refusal(
 NO_PLOTS: Final = Refusal(
     "devices.no_plots",
     "Plots need matplotlib, an optional extra that is not installed.",
-    "Run `pip install 'consilium[plots]'`. Text output works without it.",
+    "Run `pip install '.[plots]'` in a clone. Text output works without it.",
 )
 OTHER_PATIENT: Final = Refusal(
     "devices.other_patient",

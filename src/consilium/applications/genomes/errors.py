@@ -29,7 +29,7 @@ BAD_VCF: Final = Refusal(
 EXTRA_MISSING: Final = Refusal(
     "genomes.extra_missing",
     "A library that reads or encrypts genomes is not installed.",
-    "Install the `genomes` extra: `pip install 'consilium[genomes]'`, or `pip install '.[genomes]'` in a clone.",
+    "Run `pip install '.[genomes]'` in a clone.",
 )
 MULTI_SAMPLE: Final = Refusal(
     "genomes.multi_sample",

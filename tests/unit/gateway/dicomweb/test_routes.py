@@ -26,4 +26,4 @@ async def test_the_routes_name_the_missing_extra(database, tmp_path, monkeypatch
         tokens["lee"] = FhirRequester(care.session(lee))
         async with http.get("/dicomweb/studies/1.2", headers={"Authorization": "Bearer lee"}) as response:
             assert response.status == 501
-            assert "consilium[imaging]" in await response.text()
+            assert "pip install '.[imaging]'" in await response.text()

@@ -49,7 +49,7 @@ export default {
   "demo.unavailable": "Nicht verfügbar",
   "demo.failed": "Die Beispieldaten für „{name}“ konnten nicht geladen werden. Entfernen Sie die Demo und starten Sie eine neue.",
   "demo.offline": "Die Demo läuft nicht. Führen Sie „consilium demo“ aus und laden Sie diese Seite neu.",
-  "demo.extra": "Einige Daten dieser Rolle brauchen ein optionales Paket. Installieren Sie es, entfernen Sie die Demo und starten Sie eine neue:",
+  "demo.extra": "Einige Daten dieser Rolle brauchen ein optionales Paket. Installieren Sie es aus Ihrem Klon von Consilium, entfernen Sie die Demo und starten Sie eine neue:",
   "demo.login": "Als {name} anmelden",
   "demo.codes": "Codes zum Ausprobieren ohne Scanner",
   "demo.copy": "Kopieren",

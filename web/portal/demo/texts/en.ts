@@ -49,7 +49,7 @@ export default {
   "demo.unavailable": "Not available",
   "demo.failed": "The sample data for “{name}” could not be loaded. To try again, remove the demo and start a new one.",
   "demo.offline": "The demo is not running. Run “consilium demo”, and reload this page.",
-  "demo.extra": "Some of this role's data needs an optional package. Install it, remove the demo and start a new one:",
+  "demo.extra": "Some of this role's data needs an optional package. Install it from your clone of Consilium, remove the demo and start a new one:",
   "demo.login": "Log in as {name}",
   "demo.codes": "Codes to try without a scanner",
   "demo.copy": "Copy",

@@ -85,7 +85,7 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
         import matplotlib
         from matplotlib.figure import Figure
     except ImportError:
-        raise NO_PLOTS("pip install 'consilium[plots]'") from None
+        raise NO_PLOTS("run `pip install '.[plots]'` in a clone of Consilium") from None
     theme, description = DARK if dark else LIGHT, describe_plot(plot)
     lanes = [(name, times) for name, times in (("late", plot.late), ("corrected", plot.corrected)) if times]
     settings = {"font.size": 9.5, "hatch.linewidth": 0.6, "svg.fonttype": "none", "svg.hashsalt": "consilium"}

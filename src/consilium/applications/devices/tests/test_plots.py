@@ -129,7 +129,7 @@ def test_plotting_without_matplotlib_reports_what_to_install(monkeypatch: pytest
         return known(name, *rest)
 
     monkeypatch.setattr(builtins, "__import__", without)
-    with pytest.raises(Refused, match="pip install 'consilium") as refused:
+    with pytest.raises(Refused, match=r"pip install '\.\[plots\]'") as refused:
         draw(plot(day()))
     assert refused.value.code == "devices.no_plots"
 

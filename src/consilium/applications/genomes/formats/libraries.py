@@ -20,7 +20,9 @@ def library(name: str) -> Any:
         return import_module(name)
     except ImportError:
         package = name.partition(".")[0]
-        raise EXTRA_MISSING(f"{package} is not installed; run `pip install 'consilium[genomes]'`") from None
+        raise EXTRA_MISSING(
+            f"{package} is not installed; run `pip install '.[genomes]'` in a clone of Consilium"
+        ) from None
 
 
 def pysam() -> Any:

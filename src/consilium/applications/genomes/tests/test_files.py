@@ -126,7 +126,7 @@ def test_the_error_for_a_missing_genomes_extra_says_how_to_install_it(run, monke
     monkeypatch.setitem(sys.modules, "pysam", None)
     error = run(TEXT)["error"]
     assert error["code"] == "genomes.extra_missing"
-    assert "pip install 'consilium[genomes]'" in error["detail"]
+    assert "pip install '.[genomes]'" in error["detail"]
 
 
 def test_splitting_does_not_keep_the_file_in_memory(tmp_path):

@@ -171,5 +171,8 @@ def _arrow() -> tuple[Any, Any]:
         import pyarrow
         import pyarrow.parquet
     except ImportError:
-        raise Refused("gateway.no_format", "Parquet needs `pip install consilium[parquet]`") from None
+        raise Refused(
+            "gateway.no_format",
+            "Parquet needs an extra; run `pip install '.[parquet]'` in a clone of Consilium",
+        ) from None
     return pyarrow, pyarrow.parquet
