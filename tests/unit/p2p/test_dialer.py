@@ -111,6 +111,11 @@ async def test_dialling_a_closed_port_fails(fast: MeshPolicy) -> None:
     assert not await dial(address, fast)
 
 
+@pytest.mark.parametrize("host", ["lake..example", "a" * 64 + ".example", ".", "1:2", "::::"])
+async def test_dialling_a_malformed_host_fails_without_an_error(fast: MeshPolicy, host: str) -> None:
+    assert not await dial(Address(host, 7100), fast)
+
+
 async def test_dialling_fails_if_another_member_answers_at_the_address(fast: MeshPolicy) -> None:
     asked = []
 
