@@ -21,6 +21,11 @@ from consilium.node.consensus.restart import KINDS as RESTART_KINDS
 from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
 from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
 from consilium.node.custody.peer_messages import LIMITS as CUSTODY_LIMITS
+from consilium.node.membership.addresses import (
+    CAPABILITY as ADDRESSES,
+    KINDS as ADDRESS_KINDS,
+    LIMITS as ADDRESS_LIMITS,
+)
 from consilium.node.membership.recovery_peers import (
     CAPABILITY as OPERATORS,
     KINDS as RECOVERY_KINDS,
@@ -39,7 +44,9 @@ from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
 from consilium.runtime.threads import AGREEMENT, own_threads
 
-LIMITS: Final[dict[int, int]] = KERNEL_LIMITS | CUSTODY_LIMITS | LETTER_LIMITS | CALL_LIMITS | OPERATOR_LIMITS
+LIMITS: Final[dict[int, int]] = (
+    KERNEL_LIMITS | CUSTODY_LIMITS | LETTER_LIMITS | CALL_LIMITS | OPERATOR_LIMITS | ADDRESS_LIMITS
+)
 """The size limit in bytes of every message kind. The mesh rejects unlisted kinds."""
 RECONNECT_MAX_S: Final = 1.0
 """The maximum reconnect backoff, kept short so that commits resume as soon as a quorum is back.
@@ -70,7 +77,7 @@ def build_mesh(
         handler=handler,
         policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
         about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS} {COPIES} "
-        f"{HYBRID} {OPERATORS}{pruning}",
+        f"{HYBRID} {OPERATORS} {ADDRESSES}{pruning}",
     )
 
 
@@ -100,6 +107,9 @@ async def dispatch(
     elif message_kind in CALL_KINDS:
         with supervisor.isolate("calls from peers", MEANT_FOR_PEERS):
             services.calls.handle(peer, message_kind, body)
+    elif message_kind in ADDRESS_KINDS:
+        with supervisor.isolate("addresses from peers", MEANT_FOR_PEERS):
+            services.addresses.handle(peer, message_kind, body)
     elif message_kind in SNAPSHOT_KINDS:
         with supervisor.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
             await kernel.snapshots.handle(peer, message_kind, body)

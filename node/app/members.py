@@ -51,7 +51,7 @@ class Members:
     def configure(self, peers: Sequence[Peer]) -> None:
         """Apply the peer addresses and names of a configuration."""
         self._peers = peers
-        self.names.update({bytes(peer.key): peer.name for peer in peers})
+        self.names.update({bytes(peer.key): peer.name or self.names.get(peer.key, "") for peer in peers})
         self.update_names({})
 
     def all_names(self) -> dict[bytes, str]:

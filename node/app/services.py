@@ -7,6 +7,7 @@ from functools import partial
 from typing import Protocol
 
 from consilium.config.loader import Config
+from consilium.contracts.network.ballot import newest_key
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.app.institution import Institution
 from consilium.node.app.kernel import Kernel
@@ -23,6 +24,7 @@ from consilium.node.consensus.membership import (
 )
 from consilium.node.consensus.quorum_watch import QuorumWatch
 from consilium.node.consensus.validator_status import ValidatorStatusTracker
+from consilium.node.membership.addresses import AddressExchange
 from consilium.node.membership.invitations.admission_poller import AdmissionPoller
 from consilium.node.membership.invitations.handler import InvitationHandler
 from consilium.node.membership.invitations.progress import Ledger
@@ -83,6 +85,17 @@ class Services:
             ledger=lambda: Ledger(store.state, store.tip.time_ms, validators(), members.all_names()),
             submitter=kernel.submitter,
             expect=mesh.expect,
+            reload=reload_peers,
+        )
+        self.addresses = AddressExchange(
+            node_key=resources.key,
+            chain_id=resources.genesis.chain_id,
+            peers=kernel.peers,
+            capabilities_of=mesh.about_peer,
+            validator_keys=lambda: validators().keys,
+            newest_key=lambda key: newest_key(store.state, key),
+            names=members.names,
+            config=current_config,
             reload=reload_peers,
         )
         self.admission = AdmissionPoller(config, resources.wallet)
@@ -149,6 +162,7 @@ class Services:
             "evidence reporter": kernel.reporter,
             "joining": kernel.joining,
             "invitation handler": self.invitations,
+            "address exchange": self.addresses,
             "admission poller": self.admission,
             "recovery requests": kernel.recovery,
             "checkpoint publisher": self.checkpoints if self.checkpoints.is_enabled else None,

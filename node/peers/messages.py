@@ -42,7 +42,7 @@ class Kind(IntEnum):
     """The first byte of every message between nodes.
 
     All numbers are assigned here, so that none is used twice. Custody and the services declare the bodies and size
-    limits of kinds 13, 20 to 29, 40 and 41 in their own modules.
+    limits of kinds 13 to 15, 20 to 29, 40 and 41 in their own modules.
     """
 
     CONSENSUS = 1
@@ -58,6 +58,8 @@ class Kind(IntEnum):
     RECOVERY_NOTICE = 11
     RECOVERY = 12
     OPERATOR_SIGNATURES = 13
+    ADDRESS_REQUEST = 14
+    ADDRESS_RESPONSE = 15
     ENVELOPE_REQUEST = 20
     ENVELOPE_PIECE = 21
     LETTER_ASK = 22

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from contextlib import suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from consilium.cli.doctor import host_checks
-from consilium.ledger.errors import Refused
+from consilium.config.layout import node_config
 from consilium.testkit.local_cluster import LocalCluster
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.founded_network import wait_visible
@@ -41,6 +41,22 @@ def documented(command: str, replacements: dict[str, str]) -> list[str]:
     return [*subcommand, *(replacements.get(argument, argument) for argument in arguments)]
 
 
+def peer_names(folder: str) -> set[str]:
+    return {peer.name for peer in node_config(Path(folder)).p2p.peers}
+
+
+@asynccontextmanager
+async def running_node(folder: str):
+    process = await asyncio.create_subprocess_exec(
+        preloaded.console_script(), "node", "start", folder, "--stop-on-eof", stdin=asyncio.subprocess.PIPE
+    )
+    try:
+        yield
+    finally:
+        process.stdin.close()
+        assert await process.wait() == 0
+
+
 async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_port) -> None:
     async with LocalCluster(4) as cluster:
         nodes = [str(one.path) for one in cluster.nodes]
@@ -54,15 +70,7 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_
         assert listed["proposal"] == told["proposal"]
         assert listed["change"].startswith("admit St. Anna, institution ")
         await run("node", "set", folder, f"rpc.port={reserved_port()}")
-        newcomer = await asyncio.create_subprocess_exec(
-            preloaded.console_script(),
-            "node",
-            "start",
-            folder,
-            "--stop-on-eof",
-            stdin=asyncio.subprocess.PIPE,
-        )
-        try:
+        async with running_node(folder):
             for node in nodes[1:3]:
                 done = await run(*documented("governance vote", {"PROPOSAL": told["proposal"], "node": node}))
             assert done["outcome"] == "accepted"
@@ -77,11 +85,43 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_
             voted = await run("governance", "vote", made["proposal"], "--node", folder)
             assert voted["approving"] == 2
             await run("governance", "withdraw", made["proposal"], "--node", nodes[0])
-        finally:
-            assert newcomer.stdin is not None
-            newcomer.stdin.close()
-            with suppress(Refused):
-                assert await newcomer.wait() == 0
+
+
+async def test_members_with_different_inviters_connect_to_each_other(tmp_path: Path, reserved_port) -> None:
+    """Both invitations exist before either member joins, so neither can name the other."""
+    async with LocalCluster(4) as cluster, AsyncExitStack() as stack:
+        founders = [str(node.path) for node in cluster.nodes]
+        folders = {name: str(tmp_path / name) for name in ("Lake", "Ridge")}
+        for inviter, (name, folder) in zip(founders, folders.items(), strict=False):
+            await run("network", "invite", inviter, "--name", name, "--out", f"{folder}.invite")
+        for index, folder in enumerate(folders.values()):
+            address = f"127.0.0.1:{reserved_port()}"
+            joined = await run("node", "join", f"{folder}.invite", folder, "--address", address)
+            await run("node", "set", folder, f"rpc.port={reserved_port()}")
+            await stack.enter_async_context(running_node(folder))
+            for voter in [node for node in founders if node != founders[index]][: 2 + index]:
+                await wait_visible(founders[index], voter)
+                await run("governance", "vote", joined["progress"]["proposal"], "--node", voter)
+            for node in (folder, *founders):
+                await until(
+                    ("node", "status", node),
+                    lambda status, count=5 + index: len(status["validators"]) == count,
+                )
+        for folder in folders.values():
+            await until(
+                ("node", "status", folder),
+                lambda status: [validator["connected"] for validator in status["validators"]] == [True] * 6,
+            )
+        for node in (*founders, *folders.values()):
+            await until(("node", "status", node), lambda _, node=node: len(peer_names(node)) == 5)
+            assert peer_names(node) >= folders.keys() - {Path(node).name}
+        # Four of six are a quorum, so without two founders, every block needs both new members.
+        await cluster.stop_node(2)
+        await cluster.stop_node(3)
+        proposed = await run(
+            "governance", "propose", "--node", folders["Lake"], "--member-quota", "1000000000"
+        )
+        assert proposed["approving"] == 1
 
 
 async def test_an_observer_is_healthy_when_connected_only_to_the_inviting_node(
@@ -95,15 +135,7 @@ async def test_an_observer_is_healthy_when_connected_only_to_the_inviting_node(
         address = f"127.0.0.1:{reserved_port()}"
         told = (await run("node", "join", file, folder, "--address", address))["progress"]
         await run("node", "set", folder, f"rpc.port={reserved_port()}")
-        newcomer = await asyncio.create_subprocess_exec(
-            preloaded.console_script(),
-            "node",
-            "start",
-            folder,
-            "--stop-on-eof",
-            stdin=asyncio.subprocess.PIPE,
-        )
-        try:
+        async with running_node(folder):
             own = ("node", "status", folder)
             await until(own, lambda said: str(said["reason"]).startswith("waits for 2 more votes, of "))
             for node in nodes[1:3]:
@@ -111,7 +143,3 @@ async def test_an_observer_is_healthy_when_connected_only_to_the_inviting_node(
             said = await until(own, lambda said: said["healthy"] and not said["reason"])
             assert [one["connected"] for one in said["validators"]].count(True) == 1
             assert (await run("doctor", folder))["findings"] == []
-        finally:
-            assert newcomer.stdin is not None
-            newcomer.stdin.close()
-            assert await newcomer.wait() == 0

@@ -58,7 +58,7 @@ def issue(
         raise Refused("config.invalid_value", f"a name must have 1 to {ceremony.NAME_CHARS_MAX} characters")
     genesis = ceremony.read_genesis(config.genesis_path)
     own_key = files.load_node_key(config.key_path).public
-    address = address or _address(config)
+    address = address or own_address(config)
     ceremony.check_address(address)
     inviting_peer = Peer(Hex32(own_key), address, config.node.name)
     seed = secrets.token_bytes(SEED_BYTES)
@@ -83,7 +83,7 @@ def issue(
     return invitation
 
 
-def _address(config: Config) -> str:
+def own_address(config: Config) -> str:
     """Return the node's address from its card. A local node uses its configured port, which may have changed."""
     path = config.folder / CARD_FILE
     if not path.exists():

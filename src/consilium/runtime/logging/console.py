@@ -13,6 +13,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "node.waiting": "waiting for {whom}: {reachable} of {validators} validators reachable, {needed} are needed",
     "node.deciding": "{reachable} of {validators} validators reachable: the network has a quorum",
     "node.stopping": "stopping",
+    "node.address_learned": "learned the address of {peer}: {address}",
     "node.key_taken": "switched to a new node key: {key}",
     "node.wallet_taken": "switched to the institution's new signing key: {key}",
     "node.wallet_not_taken": "the changed wallet file cannot be opened, so the previous key stays in use: {problem}",

@@ -26,11 +26,13 @@ from consilium.ledger.block import (
     Header,
     Seal,
 )
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.snapshot import BranchPart, RowsPart, StateRow
 from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.app.dispatch import LIMITS
 from consilium.node.custody.peer_messages import EnvelopePiece, EnvelopeRequest, HoldingsAsk, RepairAsk
+from consilium.node.membership.addresses import AddressRequest, AddressResponse, SignedAddresses, sign_address
 from consilium.node.peers import messages
 from consilium.node.peers.messages import (
     BLOCKS_BYTES_MAX,
@@ -124,6 +126,16 @@ EXAMPLES: dict[str, tuple[Kind, codec.Wire]] = {
         CopyAsk(some("n", 16), [], Copy(b"key", b"sealed", True, [some("w", 16)])),
     ),
     "copy_answer": (Kind.COPY_ANSWER, LetterAnswer(some("n", 16), b"\x01")),
+    "address_request": (Kind.ADDRESS_REQUEST, AddressRequest(some("n", 16), [some("k", 32)])),
+    "address_response": (
+        Kind.ADDRESS_RESPONSE,
+        AddressResponse(
+            some("n", 16),
+            codec.encode(
+                SignedAddresses([sign_address(SigningKey(some("s", 32)), some("c", 32), "lake:7100")])
+            ),
+        ),
+    ),
     "call": (Kind.CALL_ASK, CallAsk(some("n", 16), some("i", 16), b"sealed", far=True)),
     "call_answered": (Kind.CALL_ANSWER, CallAnswer(some("n", 16), b"sealed")),
     "call_not_answered": (Kind.CALL_ANSWER, CallAnswer(some("n", 16), None)),

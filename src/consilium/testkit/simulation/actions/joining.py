@@ -8,6 +8,7 @@ from typing import Final, Self
 
 from consilium.config.addresses import GENESIS_FILE
 from consilium.config.layout import CARD_FILE
+from consilium.runtime.files import load_node_key
 from consilium.runtime.retry import Retry
 from consilium.testkit.simulation.actions import people
 from consilium.testkit.simulation.approvals import decide
@@ -65,6 +66,17 @@ class Join(Procedure, frozen=True):
         # A node is healthy before it has announced that it is ready to vote.
         if not await READY_POLL.poll(is_validator):
             raise Violation(DRAINED, f"{NEWCOMER} did not become a validator")
+        newcomer_key = load_node_key(newcomer.config().key_path).public
+
+        async def has_spread_address() -> bool:
+            return all(
+                any(peer.key == newcomer_key for peer in member.config().p2p.peers)
+                for member in network.members
+                if member is not newcomer
+            )
+
+        if not await READY_POLL.poll(has_spread_address):
+            raise Violation(DRAINED, f"a member did not learn the address of {NEWCOMER}")
         await expect_one_chain(network)
         # Without one founder, the network can commit a block only if the new member votes.
         await require(network.members[-2].node).stop()
