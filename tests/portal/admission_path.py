@@ -70,11 +70,16 @@ class AdmissionPath:
         await self._page.get_by_text("St. Anna has recorded the admission").wait_for(timeout=NOTICE_WAIT_MS)
 
     async def _acknowledge(self) -> None:
+        instructions = self._page.locator("[data-step=acknowledge]")
+        await expect(instructions).to_contain_text("Open it, return to “Today”, and choose “Acknowledge”.")
         await self._open("acknowledge")
         await expect(await self._item("Acute kidney injury")).to_contain_text("Admission")
         result = await self._item("6.9 mmol/L")
         await expect(self._page.locator(".work-items > li").first).to_contain_text("Critical")
         await expect(result).to_contain_text("St. Anna")
+        await result.locator(".headline a").click()
+        await self._page.locator("#tab-results").wait_for()
+        await self._page.get_by_role("navigation").get_by_role("link", name="Today").first.click()
         await result.get_by_role("button", name="Acknowledge").click()
         await expect(self._page.locator("cs-work-inbox header")).not_to_contain_text("critical")
 

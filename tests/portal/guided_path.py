@@ -90,6 +90,7 @@ class GuidedPath:
                 f"//*[@data-step='{step}']//a[contains(., '{text}')]", "href"
             )
             self._links[step, text] = urljoin(roles_page, link)
+        await self._browser.find("//*[@data-step='receipt'][contains(., 'the latest request to read Ada')]")
         await self._give_consent()
         await self._read()
         await self._prescribe()
