@@ -128,8 +128,8 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     assert status.state.state in ("cancelled", "replaced")
 
     await page.get_by_role("button", name="Next prescription").click()
-    await _choose_drug(page, "Herbal drops", "Use as free text")
-    await page.get_by_role("heading", name="Herbal drops Not checked").wait_for()
+    await _choose_drug(page, "Herbal drops", "Use as free text (not fully checked)")
+    await page.get_by_role("heading", name="Herbal drops Not fully checked").wait_for()
     await page.get_by_role("region", name="Alerts").wait_for()
     await expect(sign).to_have_count(0)  # The order has no dosage.
 

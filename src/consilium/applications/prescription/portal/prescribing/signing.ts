@@ -14,7 +14,7 @@ import type { Order } from "./order.ts";
 const REASON_CHARS_MAX = 180;
 
 /** The note that tells the pharmacist and later readers of the chart about a medication that has no code. */
-export const FREE_TEXT_NOTE = "Not checked: the medication was entered as free text.";
+export const FREE_TEXT_NOTE = "Not fully checked: the medication was entered as free text.";
 
 export function signButton(shift: Shift, sign: (wallet: Wallet) => Promise<void>): TemplateResult {
   const signAsPrescriber = (wallet: Wallet): Promise<void> => {
