@@ -11,7 +11,7 @@ const { PARENT } = await portal("parts/purposes");
 const { basisOf, changesFor } = await portal("pages/sharing-rules");
 const { changeTexts, consentText } = await portal("pages/sharing-words");
 const { accesses, visits } = await portal("pages/access-lines");
-const { automationKey, openings, recordCount, refusalKey } = await import(new URL("../../web/portal/pages/access-openings.ts", import.meta.url));
+const { automationKey, careTexts, openings, recordCount, refusalKey } = await import(new URL("../../web/portal/pages/access-openings.ts", import.meta.url));
 const { noticesOf } = await import(new URL("../../web/portal/patient/notices.ts", import.meta.url));
 const { summariseErasure } = await import(new URL("../../web/portal/pages/erasure-summary.ts", import.meta.url));
 const { arrange } = await import(new URL("../../web/portal/patient/navigation.ts", import.meta.url));
@@ -28,6 +28,7 @@ const acts = {
   openings: (lines, readings, reads) => openings(accesses(lines), readings, reads).map((opening) =>
     [opening.kind, recordCount(opening), Object.values(opening.roles), opening.refusedCompartments.length > 0, opening.count]),
   openingNotes: (lines, readings) => openings(accesses(lines), readings, []).map((opening) => [automationKey(opening), refusalKey(opening)]),
+  care: (reads) => openings([], [], reads).map(careTexts),
   notices: (...given) => noticesOf(...given).map(({ key, link }) => [key, link.text]),
   urgency: (...given) => noticesOf(...given).map(({ key, isUrgent }) => [key, isUrgent]),
   erasure: (erasure, holds, answers) => summariseErasure(erasure, new Map(Object.entries(holds)), answers),

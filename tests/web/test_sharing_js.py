@@ -334,6 +334,24 @@ def test_an_opening_says_when_only_some_requests_were_automated_or_refused(ask: 
     ]
 
 
+def test_an_opening_names_the_appointments_of_one_day_once(ask: Ask) -> None:
+    hour_ms = 3_600_000
+    read = {"time_ms": NOW_MS, "reader": LEE, "purpose": "TREAT", "source": "chart"}
+    reads = [
+        {**read, "care": {"kind": kind, "start_ms": JUNE_MS + hours * hour_ms}}
+        for kind, hours in (("booking", 9), ("booking", 14), ("visit", 9), ("booking", 33))
+    ]
+    assert ask(("en", "care", reads)) == [
+        [
+            [
+                "for the appointment on 1 July 2027",
+                "for the visit on 1 July 2027",
+                "for the appointment on 2 July 2027",
+            ]
+        ]
+    ]
+
+
 def test_a_notice_says_that_a_reader_is_blocked_or_that_their_request_was_answered(ask: Ask) -> None:
     patient = PATIENT.hex()
 

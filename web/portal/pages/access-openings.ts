@@ -2,6 +2,7 @@
 // client/operations/charts/openings.py. The list is for display only: the proofs belong to the logs.
 
 import type { NamedCare, StaffRead } from "../export/members.ts";
+import { day, t } from "../parts/language.js";
 import type { Access } from "./access-lines.js";
 
 /** A longer pause between two reads by one person begins a new opening. */
@@ -58,6 +59,10 @@ export function refusalKey({ compartments, refusedCompartments, sources, refused
     || refusedSources.some((source) => sources.includes(source));
   return isAlsoAllowed ? "access.withheld.separately" : "access.withheld";
 }
+
+/** Describes the care that explains the reads. A text names only the day, so two appointments on one day share one text. */
+export const careTexts = ({ care }: Opening): string[] =>
+  [...new Set(care.map(({ kind, start_ms: startMs }) => t(`access.care.${kind}`, { day: day(startMs) })))];
 
 /** Returns the entries, newest first. One person's name lookups on one UTC day form one entry. */
 export function openings(accesses: Access[], readings: OwnReading[], staffReads: StaffRead[]): Opening[] {

@@ -16,7 +16,7 @@ import { purposeText } from "../parts/purposes.js";
 import { name, sentence } from "../parts/sentence.js";
 import { disclosuresView, loadDisclosures } from "./access-disclosures.ts";
 import { accesses } from "./access-lines.js";
-import { automationKey, openings, recordCount, refusalKey } from "./access-openings.ts";
+import { automationKey, careTexts, openings, recordCount, refusalKey } from "./access-openings.ts";
 import { classesBy } from "./sharing-facts.js";
 import { whatText } from "./sharing-words.js";
 
@@ -116,7 +116,7 @@ class AccessPage extends Page {
       applications.length ? t("access.also", { what: sourcesText(applications) }) : "",
       ...bases.filter((basis) => basis !== "break-glass" && who !== this.patient).map((basis) => about(this.isOwn, `access.because.${basis}`)),
       refused.length ? t(refusalKey(opening), { what: listed(refused) }) : "",
-      ...opening.care.map((care) => t(`access.care.${care.kind}`, { day: day(care.start_ms) })),
+      ...careTexts(opening),
       ...reasons.map((reason) => t("access.statedReason", { reason })),
       automated ? t(automationKey(opening)) : "",
       isOther && kind !== "looked" ? html`<a href=${this.apps.has(who) ? "#/apps" : this.ownGuests.has(who) ? "#/links" : this.guests.has(who) ? "#/sharing" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
