@@ -21,6 +21,7 @@ from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
 from consilium.node.app.application_jobs import ApplicationJobs
+from consilium.node.app.earlier_erasures import EarlierErasures
 from consilium.node.app.retention_expiry import RetentionExpiry
 from consilium.node.app.row_expiry import RowExpiry
 from consilium.node.app.startup import NodeResources
@@ -274,7 +275,18 @@ class Institution:
         if self.database is not None:
             tasks_by_name["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
             tasks_by_name["row expiry"] = RowExpiry(self.database, self._clock).run
+            tasks_by_name["erasures of earlier releases"] = self._earlier_erasures(self.database).run
         return tasks_by_name
+
+    def _earlier_erasures(self, database: LazyDatabase) -> EarlierErasures:
+        """Build the task that completes earlier erasures. It needs the current state, and creates no database."""
+        return EarlierErasures(
+            self._config.data_dir,
+            self._chain,
+            is_ready=lambda: self.custody.current and database.was_created,
+            erase_patient=self._erase_from_database,
+            erase_copies=self._erase_copies,
+        )
 
     def _collect_staff_names(self) -> None:
         """Add the names of staff who were enrolled by gateways on other machines. After a failure, the names stay

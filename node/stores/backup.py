@@ -20,6 +20,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from consilium.appkit import plugins
 from consilium.config import unconfirmed_periods
+from consilium.config.backup_status import EARLIER_ERASURES_FILE
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.loader import Config
 from consilium.config.sections import HISTORY_FILE, PORTS_FILE
@@ -193,10 +194,10 @@ def tip_of(chain: KeyValueReader) -> Tip | OldTip:
 
 
 def bookkeeping_names(data_dir: Path) -> set[str]:
-    """Return the names that may exist in a lost data folder, because a failed start or a restore of the database
+    """Return the names that may exist in a lost data folder, because a start of the node or a restore of the database
     writes them. They do not prevent a restore.
     """
-    return {PORTS_FILE, HISTORY_FILE, *unconfirmed_periods.marker_names(data_dir)}
+    return {PORTS_FILE, HISTORY_FILE, EARLIER_ERASURES_FILE, *unconfirmed_periods.marker_names(data_dir)}
 
 
 def _require_vacant(data_dir: Path) -> None:

@@ -17,6 +17,8 @@ from consilium.runtime.files import read_bounded, write_atomically
 FILE: Final = "backup.json"
 RESTORED_FILE: Final = "database.restored"
 """A marker in the data folder: the node has not yet applied the ledger's erasures to the restored database."""
+EARLIER_ERASURES_FILE: Final = "earlier-erasures.applied"
+"""A marker in the data folder: the node has completed the erasures that releases before 0.5.0 applied in part."""
 BYTES_MAX: Final = 16 * 1024 * 1024
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS

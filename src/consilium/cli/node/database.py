@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -23,7 +24,7 @@ from consilium.config.sections.stores import DatabaseSection
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
-    from consilium.database import Database
+    from consilium.database import Database, StoreSchema
 
 SQLITE: Final = "sqlite"
 
@@ -138,24 +139,42 @@ def confirm(
     )
 
 
-def migrate_database(config: Config) -> tuple[dict[str, int], int]:
-    """Upgrade every store and import an earlier release's files. Return each store's version and the number of files.
+def migrate_database(config: Config) -> tuple[dict[str, int], int, dict[str, int]]:
+    """Upgrade every store and import an earlier release's files.
 
     Those files can hold patients whom the ledger has erased, so this also applies the stopped node's erasures.
+    Return each store's version, the number of files, and the number of rows that the erasures deleted, by store.
     """
     from consilium.database import open_database
     from consilium.node.app.erasures import reapply_erasures
     from consilium.node.stores.disk import open_chain
 
     if not wallet_path(config).exists():
-        return {}, 0
+        return {}, 0, {}
     schemas = plugins.schemas()
     wallet = wallet_of(config)
     with open_database(config, wallet) as database, open_chain(config) as chain:
         for schema in schemas:
             database.prepare(schema)
+        counts_before = _count_rows(database, schemas)
         reapply_erasures(database, chain, wallet.identity)
-    return {schema.name: schema.version for schema in schemas}, database.imported_files
+        deleted_rows = Counter[str]()
+        for (store_name, _), count in (counts_before - _count_rows(database, schemas)).items():
+            deleted_rows[store_name] += count
+    return {schema.name: schema.version for schema in schemas}, database.imported_files, dict(deleted_rows)
+
+
+def _count_rows(database: Database, schemas: Iterable[StoreSchema]) -> Counter[tuple[str, str]]:
+    """Count the rows of each table, by the names of its store and of the table."""
+    import sqlalchemy as sa
+
+    row_counts = Counter[tuple[str, str]]()
+    with database.read() as transaction:
+        for schema in schemas:
+            for table in schema.tables:
+                query = sa.select(sa.func.count()).select_from(table)
+                row_counts[schema.name, table.name] = transaction.execute(query).scalar_one()
+    return row_counts
 
 
 def _open_database(config: Config) -> Database:

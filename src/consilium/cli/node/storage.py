@@ -155,7 +155,7 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
     with report.progress("heights rewritten") as progress:
         formats_by_store = migrate_stores(config, progress)
     had_database = was_created(config) and not config.database.url
-    database_versions, imported_count = migrate_database(config)
+    database_versions, imported_count, deleted_rows = migrate_database(config)
     if imported_count and not had_database:
         _refuse_outdated_clients(report, config)
     changes = [f"{name} from format {formats[0]}" for name, formats in formats_by_store.items() if formats]
@@ -164,11 +164,17 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
             f"{plural(imported_count, 'file')} of an earlier release moved into the database and deleted"
         )
     changes_text = ", ".join(changes) or "the stores have the current formats"
+    if deleted_rows:
+        counts_text = ", ".join(
+            f"{plural(count, 'row')} in the store `{name}`" for name, count in sorted(deleted_rows.items())
+        )
+        changes_text += f". The command deleted data of erased records or patients: {counts_text}."
     json_output = {
         "folder": str(folder),
         "formats": formats_by_store["chain"],
         "stores": formats_by_store,
         "database": database_versions,
+        "deleted_rows": deleted_rows,
     }
     warnings = _warn_of_wallets(report, config)
     return Answer({**json_output, "imported_files": imported_count, **warnings}, f"{folder}: {changes_text}")

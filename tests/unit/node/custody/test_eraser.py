@@ -329,8 +329,10 @@ def test_a_migration_erases_the_patients_that_an_earlier_release_kept(chain, dat
     wallet_path(database.config).touch()
     monkeypatch.setattr(database_commands, "wallet_of", lambda config: database.wallet)
     monkeypatch.setattr(disk, "open_chain", lambda config: nullcontext(chain))
-    database_commands.migrate_database(database.config)
+    _, _, deleted_rows = database_commands.migrate_database(database.config)
     assert journal.person(PATIENT) is None
+    assert list(deleted_rows.values()) == [2]
+    assert database_commands.migrate_database(database.config)[2] == {}
 
 
 async def test_a_failed_attestation_stays_pending_until_the_ledger_has_it(

@@ -102,6 +102,7 @@ def test_a_restore_recovers_everything_except_the_vote_log(config: Config) -> No
     lose(config)
     (config.data_dir).mkdir()
     (config.data_dir / "ports.json").write_text("{}")
+    (config.data_dir / "earlier-erasures.applied").touch()
     summary = restore(config, io.BytesIO(raw))
     assert summary.head.height == 0
     assert check_stores(config) == before
