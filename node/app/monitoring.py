@@ -84,11 +84,8 @@ def build_status(
 
 
 def _repair_status(services: Services) -> dict[str, Any]:
-    status, private_data_repair = services.custody.repair_status(), services.institution.private_data_repair
-    return status and status | {
-        "checking_letters": private_data_repair.is_pending,
-        "letters_at_risk": private_data_repair.may_lack_copies,
-    }
+    status = services.custody.repair_status()
+    return status and status | services.institution.private_data_repair.status()
 
 
 def _recovery_status(kernel: Kernel, services: Services) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 import threading
+from collections import deque
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -19,6 +20,8 @@ LETTERS_MAX: Final = 1_000_000
 """The limit of private data items per institution at one node."""
 LETTERS_BYTES_MAX: Final = 16 * 1024 * 1024 * 1024
 """The limit of private data bytes per institution at one node."""
+RECENT_DIGESTS_MAX: Final = 10_000
+"""How many of the newest items' digests the index keeps in memory."""
 
 _TRY_BYTES: Final = 16
 _ENTRY_HEAD: Final = struct.Struct(">32s16sI")
@@ -50,6 +53,9 @@ class PrivateDataIndex:
     def __init__(self, store: KeyValue) -> None:
         self._store = store
         self._lock = threading.Lock()
+        self.added_count = 0
+        """The number of items that this instance has added."""
+        self._recent_digests: deque[bytes] = deque(maxlen=RECENT_DIGESTS_MAX)
         self._totals_by_institution = {
             key[1:]: PrivateDataTotals(*_TOTALS_ROW.unpack(row))
             for key, row in store.iterate(schema.LETTERS_OF)
@@ -80,6 +86,19 @@ class PrivateDataIndex:
         """Return the digests of all indexed private data."""
         return {key[1:] for key, _ in self._store.iterate(schema.LETTER)}
 
+    def digests_added(self, start_count: int, end_count: int) -> set[bytes]:
+        """Return the digests of the remaining items that raised `added_count` from `start_count` to `end_count`.
+
+        If too many items have arrived since `start_count`, return all digests.
+        """
+        with self._lock:
+            recent_digests = list(self._recent_digests)
+            dropped_count = self.added_count - len(recent_digests)
+        if start_count < dropped_count:
+            return self.digests()
+        added_digests = recent_digests[start_count - dropped_count : end_count - dropped_count]
+        return {digest for digest in added_digests if self.find(digest) is not None}
+
     def add(self, digest: bytes, index_entry: PrivateDataEntry) -> None:
         """Index an item before it is stored in the vault, so that none is orphaned.
 
@@ -99,6 +118,8 @@ class PrivateDataIndex:
                 (schema.LETTER_AS + index_entry.envelope, b""),
             ]
             self._write(writes, {index_entry.institution: new_totals})
+            self._recent_digests.append(digest)
+            self.added_count += 1
 
     def wrong_answer_hashes(self, digest: bytes) -> set[bytes]:
         """Return the shortened hashes of the wrong passcode attempts."""

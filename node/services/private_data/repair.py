@@ -5,7 +5,7 @@ its peers which of its items they hold. No peer holds the prescription, so South
 
 A node checks when a peer has restarted, when its peers or the validators change, and every CHECK_EVERY_S. A validator
 that does not answer may still hold a copy, so the node waits for it before it copies anything. Otherwise every outage
-would spread the data.
+would spread the data. Between those checks of all items, the node checks only its new items, shortly after they arrive.
 """
 
 from __future__ import annotations
@@ -35,6 +35,8 @@ CAPABILITY: Final = "copies"
 WATCH_EVERY_S: Final = 1.0
 """How often a node looks for a change of its peers or of the validators."""
 CHECK_EVERY_S: Final = 6 * 3600.0
+NEW_ITEM_WAIT_S: Final = 3.0
+"""The delay before a node checks a new item, during which the forwarder normally stores the second copy."""
 RETRY_S: Final = 60.0
 """The pause after a check that could not finish."""
 SILENT_WAIT_S: Final = 3600.0
@@ -85,6 +87,24 @@ class PrivateDataRepair:
         self._is_complete = False
         self._next_check_s = 0.0
         self._silent_since_s: dict[bytes, float] = {}
+        self._checked_count = 0
+        """The index's `added_count` up to which `_is_complete` accounts for the items."""
+        self._batch_end_count = 0
+        """The index's `added_count` up to which the node checks the new items at `_batch_due_s`."""
+        self._batch_due_s = 0.0
+
+    def status(self) -> dict[str, int]:
+        """Return this service's fields in the `repair` section of `NodeApi.status`.
+
+        A caller who notes `letters_added`, and waits until `letters_checked` reaches it, waits for no later item.
+        """
+        added_count = self._index.added_count
+        return {
+            "checking_letters": self.is_pending,
+            "letters_at_risk": self.may_lack_copies,
+            "letters_added": added_count,
+            "letters_checked": self._checked_count if self._can_check_new_items() else added_count,
+        }
 
     @property
     def is_pending(self) -> bool:
@@ -95,14 +115,16 @@ class PrivateDataRepair:
         peers = set(capable_peers(self._peers, self._capabilities_of, CAPABILITY))
         if not peers <= self._greeted_peers:
             return True
-        can_copy = bool(self._index.totals.letters and peers & self._validators().keys())
-        return can_copy and (self._is_checking or self._network() != self._checked_network)
+        return self._can_copy() and (self._is_checking or self._network() != self._checked_network)
 
     @property
     def may_lack_copies(self) -> bool:
         """Whether another validator should hold a copy of a local item, and no current check has confirmed one."""
         needs_copies = bool(self._index.totals.letters and self._validators().keys() - {self._node_key})
-        return needs_copies and (not self._is_complete or self._network() != self._checked_network)
+        is_stale = self._network() != self._checked_network or (
+            self._checked_count < self._index.added_count and not self._can_check_new_items()
+        )
+        return needs_copies and (not self._is_complete or is_stale)
 
     async def run(self) -> None:
         """Answer peers and check the copies, until cancelled."""
@@ -116,7 +138,12 @@ class PrivateDataRepair:
 
     async def check(self) -> bool:
         """Copy each item that no peer holds to a validator. Return False if an item may still lack its second copy."""
-        digests, answering_peers = await self._find_single_copies()
+        return await self._copy_single_items(
+            *await self._find_single_copies(await in_vault_thread(self._index.digests))
+        )
+
+    async def _copy_single_items(self, digests: set[bytes], answering_peers: set[bytes]) -> bool:
+        """Copy these items unless a silent validator may hold them. Return whether none still needs a copy."""
         now_s = monotonic_s()
         silent_validators = self._validators().keys() - answering_peers - {self._node_key} if digests else ()
         self._silent_since_s = {key: self._silent_since_s.get(key, now_s) for key in silent_validators}
@@ -146,18 +173,45 @@ class PrivateDataRepair:
         network = self._network()
         if network != self._checked_network or monotonic_s() >= self._next_check_s:
             self._checked_network, self._is_checking = network, True
+            added_count = self._index.added_count
             try:
                 self._is_complete = await self.check()
             finally:
                 self._is_checking = False
+            self._checked_count = added_count
             self._next_check_s = monotonic_s() + (CHECK_EVERY_S if self._is_complete else RETRY_S)
+        else:
+            await self._check_new_items()
+
+    async def _check_new_items(self) -> None:
+        """Check the batch of new items if it is due, and start the next batch."""
+        if not self._is_complete:  # The status already warns, and the retry will check every item.
+            self._checked_count = self._index.added_count
+        elif self._checked_count < self._batch_end_count and monotonic_s() >= self._batch_due_s:
+            digests = await in_vault_thread(
+                self._index.digests_added, self._checked_count, self._batch_end_count
+            )
+            single_digests, answering_peers = await self._find_single_copies(digests)
+            if not await self._copy_single_items(single_digests, answering_peers):
+                self._is_complete, self._next_check_s = False, monotonic_s() + RETRY_S
+            self._checked_count = self._batch_end_count
+        if self._batch_end_count <= self._checked_count:
+            self._batch_end_count = self._index.added_count
+            self._batch_due_s = monotonic_s() + NEW_ITEM_WAIT_S
+
+    def _can_copy(self) -> bool:
+        peers = capable_peers(self._peers, self._capabilities_of, CAPABILITY)
+        return bool(self._index.totals.letters and self._validators().keys() & peers)
+
+    def _can_check_new_items(self) -> bool:
+        return self._is_current() and self._can_copy()
 
     def _network(self) -> object:
         return self._peers.connected(), self._validators()
 
-    async def _find_single_copies(self) -> tuple[set[bytes], set[bytes]]:
-        """Return the digests of the local items that no peer reported, and the peers that answered in full."""
-        digests, answering_peers = await in_vault_thread(self._index.digests), set[bytes]()
+    async def _find_single_copies(self, digests: set[bytes]) -> tuple[set[bytes], set[bytes]]:
+        """Reduce `digests` to those that no peer reported. Return them and the peers that answered in full."""
+        answering_peers = set[bytes]()
         for peer in capable_peers(self._peers, self._capabilities_of, CAPABILITY):
             remaining_digests = list(digests)
             for start in range(0, len(remaining_digests), DIGESTS_MAX):

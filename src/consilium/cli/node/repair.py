@@ -60,6 +60,7 @@ def wait_repaired(
 async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str, Any]:
     attempts = Retry(first_s=POLL_S, max_s=POLL_S, within_s=timeout_s).schedule()
     height: int | None = None
+    item_count: int | None = None
     last_reported = ""
     while True:
         try:
@@ -70,7 +71,10 @@ async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str,
             outstanding_text = "the node does not respond"
         else:
             height = status["height"] if height is None else height
-            if not (outstanding_text := outstanding(status, height)):
+            added_count = (status.get("repair") or {}).get("letters_added", 0)
+            # The count falls if the node restarts, and the node then checks all of its items.
+            item_count = added_count if item_count is None else min(item_count, added_count)
+            if not (outstanding_text := outstanding(status, height, item_count)):
                 return status
         if outstanding_text != last_reported:
             report.note(f"waiting: {(last_reported := outstanding_text)}")
@@ -78,8 +82,11 @@ async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str,
             raise Refused("custody.repair_pending", outstanding_text)
 
 
-def outstanding(status: Mapping[str, Any], height: int) -> str:
-    """Describe what a node still has to repair for the blocks up to `height`. Return "" if there is nothing."""
+def outstanding(status: Mapping[str, Any], height: int, item_count: int = 0) -> str:
+    """Describe what a node still has to repair for the blocks up to `height`. Return "" if there is nothing.
+
+    The node must also have checked the first `item_count` items of private data that it received since its start.
+    """
     repair = status.get("repair")
     if repair is None:
         return "the node's program is too old to report its repairs"
@@ -95,7 +102,7 @@ def outstanding(status: Mapping[str, Any], height: int) -> str:
         "consents lack their conditions": repair["missing_conditions"],
     }
     outstanding_parts = [f"{count} {label}" for label, count in counts.items() if count]
-    if repair.get("checking_letters"):
+    if repair.get("checking_letters") or repair.get("letters_checked", 0) < item_count:
         outstanding_parts.append("the node is checking the copies of prescriptions and other private data")
     if repair["waiting_for"]:
         outstanding_parts.append(f"no cooperation from {', '.join(repair['waiting_for'])}")

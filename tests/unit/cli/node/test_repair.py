@@ -1,7 +1,7 @@
 """`node wait-repaired` calls a repair complete only if nothing is lost or in doubt."""
 
 import json
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import typer
@@ -26,3 +26,20 @@ def test_the_answer_names_every_remaining_problem(monkeypatch, lost_count, may_l
         "height": 7,
         **problems,
     }
+
+
+@pytest.mark.parametrize(
+    "item_counts",
+    [[(5, 3), (7, 4), (9, 5)], [(5, 3), (1, 0), (2, 1)], [None]],
+    ids=["busy node", "restarted node", "earlier release"],
+)
+async def test_the_command_waits_only_for_the_items_that_preceded_it(monkeypatch, item_counts):
+    finished = {"height": 7, "scanning": False, "scanning_envelopes": False, "waiting_for": [], "pending": 0}
+    finished |= {f"missing_{name}": 0 for name in ("envelopes", "shares", "header_keys", "conditions")}
+    sections = [
+        {"letters_added": counts[0], "letters_checked": counts[1]} if counts else {} for counts in item_counts
+    ]
+    statuses = [{"height": 7, "repair": {**finished, "moving": 0, **section}} for section in sections]
+    node = Mock(status=AsyncMock(side_effect=statuses))
+    monkeypatch.setattr(repair, "target", lambda folder_or_url: node)
+    assert await repair._wait("node", 60, Mock()) is statuses[-1]

@@ -16,6 +16,9 @@ from consilium.ledger.state import STATE_KEY_BYTES_MAX
 from consilium.node.peers.messages import Kind
 from consilium.node.services.private_data import repair, service
 from consilium.node.services.private_data.peer_messages import DIGESTS_MAX, LIMITS, Copy, CopyAsk
+from consilium.storage.kv import MemoryKV
+from consilium.storage.vault import private_data
+from consilium.storage.vault.private_data import PrivateDataEntry, PrivateDataIndex
 from consilium.testkit.contracts import NORTH, PETRA, ContractHarness
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_erasure_cases import erasing
@@ -23,6 +26,8 @@ from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.samples_fixtures import REGISTRY, SLIP, TEXT, issuing
 from tests.unit.node.services.private_data import share_link
 from tests.unit.node.services.private_data.post import PostNode
+
+OLD_DIGEST = b"o" * 32
 
 
 class Network:
@@ -149,6 +154,88 @@ async def test_a_copy_is_in_doubt_while_its_holder_is_silent(network, monkeypatc
     network.online.add(second_holder_key)
     await holder._check_if_due()
     assert not holder.may_lack_copies
+
+
+@pytest.fixture
+async def checked_network(monkeypatch):
+    """Nodes 0 and 1 hold an old item, which node 0 has checked. A slip on the ledger still lacks its text."""
+    world = ContractHarness(registry=REGISTRY)
+    world.ok(NORTH, issuing())
+    async with Network(world, slips.LETTER).running() as network:
+        holder = network.repairs[0]
+        for node in network.nodes[:2]:
+            entry = PrivateDataEntry(b"e" * 32, bytes(16), 1)
+            node.index.add(OLD_DIGEST, entry)
+            has_envelope = node.desk._vault.has
+            monkeypatch.setattr(
+                node.desk._vault, "has", lambda digest, has=has_envelope: digest == b"e" * 32 or has(digest)
+            )
+        monkeypatch.setattr(holder, "_is_current", lambda: True)
+        await holder._check_if_due()
+        assert not holder.may_lack_copies
+        monkeypatch.setattr(holder, "check", mock.AsyncMock(wraps=holder.check))
+        yield network
+
+
+async def leave_text(node):
+    await leave(node.session(NORTH), [], slips.LETTER, SLIP, TEXT)
+
+
+async def wait_for_new_items(node_repair):
+    added_count = node_repair.status()["letters_added"]
+    async with asyncio.timeout(30):
+        while (status := node_repair.status())["letters_checked"] < added_count:  # noqa: ASYNC110
+            await asyncio.sleep(0.5)
+    return status
+
+
+def text_holders(network):
+    return [number for number, node in enumerate(network.nodes) if node.index.find(letter_digest(TEXT))]
+
+
+async def test_a_new_item_that_no_peer_stored_is_copied_without_a_full_check(checked_network):
+    holder = checked_network.repairs[0]
+    await leave_text(checked_network.nodes[0])
+    status = await wait_for_new_items(holder)
+    assert (len(text_holders(checked_network)), status["letters_at_risk"]) == (2, False)
+    holder.check.assert_not_called()
+
+
+async def test_a_new_item_gets_no_third_copy_while_it_is_being_forwarded(checked_network):
+    await leave_text(checked_network.nodes[0])
+    await asyncio.sleep(2)
+    await leave_text(checked_network.nodes[1])
+    await wait_for_new_items(checked_network.repairs[0])
+    assert text_holders(checked_network) == [0, 1]
+
+
+async def test_a_stopped_validator_puts_a_new_item_at_risk_but_blocks_no_operator(checked_network):
+    holder = checked_network.repairs[0]
+    checked_network.online.remove(bytes([3]) * 32)
+    await holder._check_if_due()
+    assert not holder.may_lack_copies
+    await leave_text(checked_network.nodes[0])
+    status = await wait_for_new_items(holder)
+    assert (status["checking_letters"], status["letters_at_risk"]) == (False, True)
+
+
+async def test_a_node_that_cannot_check_a_new_item_reports_the_risk_at_once(checked_network, monkeypatch):
+    holder = checked_network.repairs[0]
+    monkeypatch.setattr(holder, "_is_current", lambda: False)
+    await leave_text(checked_network.nodes[0])
+    status = holder.status()
+    assert (status["letters_checked"], status["letters_at_risk"]) == (status["letters_added"], True)
+
+
+def test_the_index_returns_all_digests_once_it_has_dropped_a_new_one(monkeypatch):
+    monkeypatch.setattr(private_data, "RECENT_DIGESTS_MAX", 3)
+    index, digests = PrivateDataIndex(MemoryKV()), [bytes([number]) * 32 for number in range(5)]
+    for digest in digests:
+        index.add(digest, PrivateDataEntry(digest, bytes(16), 1))
+    assert index.digests_added(2, 4) == set(digests[2:4])
+    assert index.digests_added(1, 4) == set(digests)
+    index.remove([digests[3]])
+    assert index.digests_added(3, 5) == {digests[4]}
 
 
 async def test_a_new_copy_keeps_the_lockout_and_the_binding(link_network):
