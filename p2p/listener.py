@@ -231,12 +231,11 @@ class Listener:
             response.headers[ABOUT_HEADER] = self._capabilities
         try:
             await response.prepare(request)
-        except web.HTTPException:
+        except (web.HTTPException, ConnectionError) as error:
+            fault = PeerFault("the request is not a websocket upgrade", GARBAGE_WEIGHT)
             if not admission.socket.done():
-                admission.socket.set_exception(
-                    PeerFault("the request is not a websocket upgrade", GARBAGE_WEIGHT)
-                )
-            raise
+                admission.socket.set_exception(error if isinstance(error, ConnectionError) else fault)
+            raise web.HTTPBadRequest from None  # aiohttp would log a connection error with its traceback.
         if not admission.socket.done():
             admission.socket.set_result(response)
             await admission.finished.wait()

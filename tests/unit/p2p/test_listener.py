@@ -11,6 +11,7 @@ from typing import Any
 import aiohttp
 import pytest
 import structlog.testing
+from aiohttp import web
 
 from consilium.ledger.errors import PeerFault
 from consilium.p2p.frame import Lane
@@ -86,6 +87,26 @@ async def test_a_member_that_does_not_use_websocket_is_disconnected(
     writer.close()
     await net.eventually(lambda: node.mesh.metrics.handshake_failures == 1)
     assert node.mesh.metrics.connects == 0
+
+
+async def test_a_disconnect_during_the_upgrade_is_a_failed_handshake_without_a_traceback(
+    net: Any, fast: MeshPolicy, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    prepare = web.WebSocketResponse.prepare
+
+    async def prepare_after_disconnect(response: web.WebSocketResponse, request: Any) -> Any:
+        request.transport.abort()
+        return await prepare(response, request)
+
+    monkeypatch.setattr(web.WebSocketResponse, "prepare", prepare_after_disconnect)
+    node = await net.node(1, policy=replace(fast, handshake_timeout_s=600.0))
+    member = net.rogue(2)
+    node.mesh.set_members({member.key: None})
+    with pytest.raises((aiohttp.ClientError, OSError)):
+        await member.dialer._connect(node.address, member.credentials.client_context(node.key))
+    assert [record.getMessage() for record in caplog.records if record.exc_info] == []
+    await net.eventually(lambda: node.mesh.metrics.handshake_failures >= 1)  # aiohttp's client tries twice.
+    assert node.mesh.metrics.faults == 0
 
 
 @pytest.mark.parametrize("raw", [b"", b"no hello", bytes(70_000)])
