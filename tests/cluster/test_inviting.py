@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from consilium.cli.doctor import host_checks
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.config.layout import node_config
 from consilium.testkit.local_cluster import LocalCluster
 from tests.architecture.docs_fixtures import code_blocks
@@ -43,6 +44,11 @@ def documented(command: str, replacements: dict[str, str]) -> list[str]:
 
 def peer_names(folder: str) -> set[str]:
     return {peer.name for peer in node_config(Path(folder)).p2p.peers}
+
+
+async def disconnected_names(folder: str) -> list[str]:
+    node = ExaminedNode(Path(folder))
+    return [probe.peer.name for probe in await asyncio.to_thread(lambda: node.peer_probes)]
 
 
 @asynccontextmanager
@@ -85,6 +91,16 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_
             voted = await run("governance", "vote", made["proposal"], "--node", folder)
             assert voted["approving"] == 2
             await run("governance", "withdraw", made["proposal"], "--node", nodes[0])
+            # The peers file keeps a removed member's address, but `doctor` no longer expects an answer there.
+            assert await disconnected_names(folder) == [cluster.nodes[3].card().name]
+            removed_key = cluster.nodes[3].card().node_key.hex()
+            removal = await run("governance", "propose", "--node", folder, "--remove-validator", removed_key)
+            for node in nodes[:3]:
+                await wait_visible(folder, node)
+                await run("governance", "vote", removal["proposal"], "--node", node)
+            await until(own, lambda status: len(status["peers"]) == 3)
+            assert len(peer_names(folder)) == 4
+            assert await disconnected_names(folder) == []
 
 
 async def test_members_with_different_inviters_connect_to_each_other(tmp_path: Path, reserved_port) -> None:

@@ -11,6 +11,7 @@ joining, it also holds `genesis.json`, `peers.toml` and the stores under `data`.
 
 from __future__ import annotations
 
+import ipaddress
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -360,8 +361,21 @@ def card_fault(card: FoundingCard) -> str | None:
 def check_address(address: str) -> None:
     """Raise Refused `founding.bad_address` if other nodes could not connect to the address."""
     try:
-        _, port = host_and_port(address)
+        host, port = host_and_port(address)
     except ValueError as error:
         raise Refused("founding.bad_address", f"{address!r}: {error}") from None
+    if not _is_dialable(host):
+        raise Refused("founding.bad_address", f"{address!r}: this is not a valid host name or IP address")
     if port == 0:
         raise Refused("founding.bad_address", f"{address!r}: other nodes cannot dial port 0")
+
+
+def _is_dialable(host: str) -> bool:
+    try:
+        if ":" in host:
+            ipaddress.IPv6Address(host)
+        else:
+            host.encode("idna")  # The resolver does this too, and rejects an empty or an overlong label.
+    except ValueError:
+        return False
+    return True

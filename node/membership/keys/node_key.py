@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,12 +22,14 @@ import structlog
 from msgspec.structs import replace
 
 from consilium.client.rpc.values import Hex32
-from consilium.config.loader import Config, read_peers, write_peers
+from consilium.config.loader import Config, Peer, read_peers, write_peers
 from consilium.consensus.promise import no_promise
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import newest_key
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import PROMISE_FOLDER, read_genesis
@@ -155,9 +158,22 @@ class KeyWatch:
         validators = self._executor.context.validators
         with contextlib.suppress(OSError, Refused), exclusive_folder_lock(path.parent):
             peers = read_peers(path)
-            newest_keys = [(peer, newest_key(state, peer.key)) for peer in peers]
-            updated_peers = [
-                replace(peer, key=Hex32(key)) if key in validators else peer for peer, key in newest_keys
-            ]
+            updated_peers = with_newest_keys(peers, state, validators)
             if updated_peers != peers:
                 write_peers(path, updated_peers)
+
+
+def with_newest_keys(peers: Sequence[Peer], state: StateReader, validators: ValidatorSet) -> list[Peer]:
+    """Return the peers under the validators' current keys.
+
+    If the operator has already added a validator's new card, that entry replaces the one for its former key. Two
+    addresses for one key would keep the node from starting.
+    """
+    peers_by_key: dict[bytes, Peer] = {}
+    for peer in peers:
+        key = newest_key(state, peer.key)
+        if key == peer.key or key not in validators:
+            peers_by_key[bytes(peer.key)] = peer
+        elif all(other_peer.key != key for other_peer in peers):
+            peers_by_key[key] = replace(peer, key=Hex32(key))
+    return list(peers_by_key.values())

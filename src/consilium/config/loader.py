@@ -91,7 +91,7 @@ def parse_config(file: TomlFile, folder: Path, environment: Mapping[str, str]) -
     config = Config(folder=folder, **sections)
     _check_constraints(file, config)
     file_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
-    peers = _deduplicate(path, [*config.p2p.peers, *file_peers])
+    peers = _deduplicate(path, config.peers_path, [*config.p2p.peers, *file_peers])
     rpc = config.rpc
     if rpc.tls_certificate:
         certificate, key = (
@@ -294,7 +294,7 @@ def _check_constraints(file: TomlFile, config: Config) -> None:
         )
 
 
-def _deduplicate(path: Path, peers: list[Peer]) -> list[Peer]:
+def _deduplicate(path: Path, peers_path: Path, peers: list[Peer]) -> list[Peer]:
     """Deduplicate peers by key. Rejects conflicting addresses and more than PEERS_MAX peers."""
     peers_by_key: dict[bytes, Peer] = {}
     for peer in peers:
@@ -303,7 +303,7 @@ def _deduplicate(path: Path, peers: list[Peer]) -> list[Peer]:
             raise Refused(
                 "config.invalid_value",
                 f"{path}: [p2p] peers: {peer.key.hex()[:16]}… has two addresses, "
-                f"{first_peer.address} and {peer.address}",
+                f"{first_peer.address} and {peer.address}; keep only one of them in this file and {peers_path}",
             )
     if len(peers_by_key) > PEERS_MAX:
         raise Refused(

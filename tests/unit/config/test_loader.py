@@ -114,7 +114,7 @@ def test_the_environment_overrides_the_file(tmp_path: Path) -> None:
         (
             f'[[p2p.peers]]\nkey = "{KEY}"\naddress = "a:1"\n[[p2p.peers]]\nkey = "{KEY}"\naddress = "a:2"',
             "config.invalid_value",
-            ["two addresses", "a:1", "a:2"],
+            ["two addresses", "a:1", "a:2", "peers.toml"],
         ),
     ],
 )

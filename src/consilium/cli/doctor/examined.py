@@ -14,12 +14,14 @@ from typing import Any, Final
 from consilium.cli.doctor.machine import Machine
 from consilium.cli.doctor.peer_probe import PeerProbeResult
 from consilium.cli.doctor.registrations import Authority, Registrations, read_authority, read_registrations
+from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import RpcClient
 from consilium.config.addresses import own_tls, own_token, rpc_url
 from consilium.config.layout import CARD_FILE, node_config
 from consilium.config.loader import Config
 from consilium.config.port_owners import node_processes
 from consilium.config.sections.node import Peer
+from consilium.contracts.network.ballot import RETIRED, newest_key
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -120,6 +122,26 @@ class ExaminedNode:
         """The keys of the peers that the node is connected to."""
         return frozenset(peer["key"] for peer in (self.status or {}).get("peers", ()) if peer["connected"])
 
+    @cached_property
+    def disconnected_peers(self) -> list[Peer]:
+        """The configured peers that are not connected. A running node omits those that the members have removed."""
+        peers = [peer for peer in self.config.p2p.peers if peer.key.hex() not in self.connected]
+        admitted_keys = {peer["key"] for peer in (self.status or {}).get("peers", ())}
+        unlisted_keys = [bytes(peer.key) for peer in peers if peer.key.hex() not in admitted_keys]
+        if self.status is None or not unlisted_keys:
+            return peers
+
+        async def read_removed_keys() -> list[bytes]:
+            async with self._client() as rpc:
+                return await CertifiedState(rpc).judge(
+                    lambda state: [key for key in unlisted_keys if RETIRED.get(state, newest_key(state, key))]
+                )
+
+        with contextlib.suppress(Refused):
+            removed_keys = asyncio.run(read_removed_keys())
+            return [peer for peer in peers if peer.key not in removed_keys]
+        return peers
+
     @property
     def peer_probes(self) -> list[PeerProbeResult]:
         """The probe results of the configured peers that the node is not already connected to."""
@@ -141,7 +163,7 @@ class ExaminedNode:
 
     @cached_property
     def _probes(self) -> list[PeerProbeResult]:
-        peers_to_probe = [peer for peer in self.config.p2p.peers if peer.key.hex() not in self.connected]
+        peers_to_probe = list(self.disconnected_peers)
         if self.own_peer is not None and not self.is_running:
             peers_to_probe.append(self.own_peer)
         machine = self.machine

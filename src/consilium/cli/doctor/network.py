@@ -45,8 +45,7 @@ _CODES_BY_ERROR: Final = {OTHER_NODE: "peer.other_node", SHUT_OUT: "peer.shut_ou
 @check(after=(configuration, genesis))
 def address(node: ExaminedNode) -> Iterator[Finding]:
     """The node listens on its advertised address, and its peers can reach that address."""
-    config, own_peer = node.config, node.own_peer
-    disconnected_peers = [peer for peer in config.p2p.peers if peer.key.hex() not in node.connected]
+    config, own_peer, disconnected_peers = node.config, node.own_peer, node.disconnected_peers
     if own_peer is None or (node.is_running and not disconnected_peers):
         return  # a node that is connected to all peers needs no incoming connections
     host, advertised_address = own_peer.host, own_peer.address

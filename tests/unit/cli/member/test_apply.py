@@ -8,8 +8,12 @@ import pytest
 from consilium.cli.doctor import pilot
 from consilium.cli.member.differences import differences
 from consilium.cli.member.run import Run
+from consilium.client.wallet import Wallet
 from consilium.config.layout import node_config
+from consilium.config.loader import Peer
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
 from tests.unit.cli.member.member_fixtures import HEAD, contents_of, error_of, write_member
 from tests.unit.cli.node.database_fixtures import new_node, run
 
@@ -56,6 +60,17 @@ def settle(file):
 
 def roles_of(file, login):
     return run("gateway", "staff", "roles", login, "--node", file.with_name("node"))["roles"]
+
+
+def test_a_card_names_a_peer_whose_address_the_node_has_learned(file):
+    settle(file)
+    card = ceremony.make_card("Lake", "lake.example:7100", SigningKey(bytes(32)), Wallet.create("Lake"))
+    (file.parent / "lake.json").write_bytes(ceremony.card_to_json(card))
+    ceremony.add_peers(node_config(file.with_name("node")), [Peer(card.node_key, card.address)])
+    write_member(file.parent, FULL.replace("[network]\n", '[network]\ncards = ["lake.json"]\n'))
+    assert run("apply", file)["changes"] == ["Reach Lake at lake.example:7100."]
+    assert node_config(file.with_name("node")).p2p.peers == [card.peer]
+    assert run("plan", file)["changes"] == []
 
 
 def test_plan_changes_nothing_and_says_what_apply_then_does(file):

@@ -200,6 +200,8 @@ FORGERIES = {
     ),
     "another chain": lambda network: sign_address(network.lake.node_key, bytes(32), "lake.example:1"),
     "no address": lambda network: sign_address(network.lake.node_key, CHAIN_ID, 'lake"\n[p2p]'),
+    "empty label": lambda network: sign_address(network.lake.node_key, CHAIN_ID, "lake..example:1"),
+    "no IPv6 address": lambda network: sign_address(network.lake.node_key, CHAIN_ID, "[1:2]:1"),
     "port 0": lambda network: sign_address(network.lake.node_key, CHAIN_ID, "lake.example:0"),
 }
 

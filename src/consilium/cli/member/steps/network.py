@@ -19,7 +19,7 @@ from consilium.client.rpc.values import from_json_value
 from consilium.client.session import Session
 from consilium.config.editor import set_values
 from consilium.config.layout import CARD_FILE, CONFIG_FILE
-from consilium.config.loader import Peer
+from consilium.config.loader import Peer, read_peers
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger.errors import Refused
@@ -142,11 +142,19 @@ def _update_peers(run: Run, network_files: NetworkFiles) -> None:
     peers = [
         card.peer for card in network_files.cards if card not in founder_cards or card.node_key in known_peers
     ]
+    saved_peers = read_peers(run.config.peers_path) if run.config.peers_path.exists() else []
+    unnamed_keys = {
+        peer.key for peer in saved_peers if not peer.name
+    }  # The node may have learned their addresses.
     new_peers: Sequence[Peer] = [
         peer
         for peer in {peer.key: peer for peer in (*peers, *_listed_peers(run.member))}.values()
         if peer.key != own_key
-        and (peer.key not in known_peers or known_peers[peer.key].address != peer.address)
+        and (
+            peer.key not in known_peers
+            or known_peers[peer.key].address != peer.address
+            or (peer.name and peer.key in unnamed_keys)
+        )
     ]
     run.change(
         [f"Reach {peer.name or peer.key.hex()} at {peer.address}." for peer in new_peers],

@@ -12,9 +12,12 @@ import pytest
 
 from consilium.client.operations.records import records
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.values import Hex32
 from consilium.client.wallet import Wallet
+from consilium.config.loader import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.membership.keys import node_key, rotation
 from consilium.node.stores.disk import PROMISE_FOLDER
 from consilium.runtime.files import load_node_key
@@ -52,6 +55,23 @@ async def test_a_single_validator_keeps_running_after_replacing_its_key(folder: 
     assert load_node_key(running.config.key_path).public == new
     async with started(folder) as (_, rpc):
         assert (await rpc.status())["node_id"] == new.hex()
+
+
+@pytest.mark.parametrize(
+    ("listed", "expected"),
+    [
+        ([(1, "old:1")], [(2, "old:1")]),
+        ([(1, "old:1"), (2, "new:1")], [(2, "new:1")]),
+        ([(2, "new:1"), (1, "old:1")], [(2, "new:1")]),
+        ([(3, "observer:1"), (1, "old:1")], [(3, "observer:1"), (2, "old:1")]),
+    ],
+)
+def test_a_replaced_key_leaves_one_address_in_the_peers_file(listed, expected, monkeypatch) -> None:
+    old_key, new_key = bytes([1]) * 32, bytes([2]) * 32
+    monkeypatch.setattr(node_key, "newest_key", lambda state, key: new_key if key == old_key else key)
+    peers = [Peer(Hex32(bytes([number]) * 32), address) for number, address in listed]
+    updated_peers = node_key.with_newest_keys(peers, None, ValidatorSet([Validator(new_key, bytes(16))]))
+    assert [(peer.key[0], peer.address) for peer in updated_peers] == expected
 
 
 class Killed(Exception):
