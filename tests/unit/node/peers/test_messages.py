@@ -66,7 +66,7 @@ from consilium.node.services.proxy.peer_messages import CallAnswer, CallAsk
 from consilium.storage.vault.port import PIECE_BYTES
 from consilium.testkit.memory.chain import some
 
-GOLDEN = Path(__file__).resolve().parents[3] / "golden" / "node" / "peer_messages.json"
+GOLDEN = Path(__file__).resolve().parents[3] / "golden" / "node"
 UINT = st.integers(0, codec.UINT_MAX)
 DIGEST = st.binary(min_size=32, max_size=32)
 
@@ -126,6 +126,12 @@ EXAMPLES: dict[str, tuple[Kind, codec.Wire]] = {
         CopyAsk(some("n", 16), [], Copy(b"key", b"sealed", True, [some("w", 16)])),
     ),
     "copy_answer": (Kind.COPY_ANSWER, LetterAnswer(some("n", 16), b"\x01")),
+    "call": (Kind.CALL_ASK, CallAsk(some("n", 16), some("i", 16), b"sealed", far=True)),
+    "call_answered": (Kind.CALL_ANSWER, CallAnswer(some("n", 16), b"sealed")),
+    "call_not_answered": (Kind.CALL_ANSWER, CallAnswer(some("n", 16), None)),
+    "no_envelope": (Kind.ENVELOPE_PIECE, EnvelopePiece(some("e", 32), 0, None, b"")),
+}
+ADDRESS_EXAMPLES = {
     "address_request": (Kind.ADDRESS_REQUEST, AddressRequest(some("n", 16), [some("k", 32)])),
     "address_response": (
         Kind.ADDRESS_RESPONSE,
@@ -136,24 +142,25 @@ EXAMPLES: dict[str, tuple[Kind, codec.Wire]] = {
             ),
         ),
     ),
-    "call": (Kind.CALL_ASK, CallAsk(some("n", 16), some("i", 16), b"sealed", far=True)),
-    "call_answered": (Kind.CALL_ANSWER, CallAnswer(some("n", 16), b"sealed")),
-    "call_not_answered": (Kind.CALL_ANSWER, CallAnswer(some("n", 16), None)),
-    "no_envelope": (Kind.ENVELOPE_PIECE, EnvelopePiece(some("e", 32), 0, None, b"")),
 }
+GOLDEN_FILES = {"peer_messages.json": EXAMPLES, "address_messages.json": ADDRESS_EXAMPLES}
+"""A released golden file is frozen, so later messages have a file of their own."""
+ALL_EXAMPLES = EXAMPLES | ADDRESS_EXAMPLES
 
 
-def test_the_encoding_of_every_message_is_unchanged() -> None:
-    made = {name: [int(kind), codec.encode(value).hex()] for name, (kind, value) in EXAMPLES.items()}
+@pytest.mark.parametrize("file_name", GOLDEN_FILES)
+def test_the_encoding_of_every_message_is_unchanged(file_name: str) -> None:
+    path, examples = GOLDEN / file_name, GOLDEN_FILES[file_name]
+    encodings = {name: [int(kind), codec.encode(value).hex()] for name, (kind, value) in examples.items()}
     if os.environ.get("CONSILIUM_REWRITE_GOLDEN"):
-        GOLDEN.parent.mkdir(parents=True, exist_ok=True)
-        GOLDEN.write_text(json.dumps(made, indent=2, sort_keys=True) + "\n")
-    assert json.loads(GOLDEN.read_text()) == made
+        GOLDEN.mkdir(parents=True, exist_ok=True)
+        path.write_text(json.dumps(encodings, indent=2, sort_keys=True) + "\n")
+    assert json.loads(path.read_text()) == encodings
 
 
-@pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.parametrize("name", ALL_EXAMPLES)
 def test_every_message_round_trips_and_has_only_one_encoding(name: str) -> None:
-    kind, value = EXAMPLES[name]
+    kind, value = ALL_EXAMPLES[name]
     raw = codec.encode(value)
     limit = LIMITS[kind]
     assert codec.decode(raw, type(value), limit) == value
