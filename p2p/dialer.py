@@ -24,6 +24,7 @@ from consilium.p2p.policy import PROTOCOL_VERSION, Address, MeshPolicy
 
 PATH: Final = "/"
 OTHER_NODE: Final = "another node answers there"
+MALFORMED_HOST: Final = "this is not a valid host name or IP address"
 SHUT_OUT: Final = "the peer closed the connection, which it does if it does not know this node's key"
 _UPGRADED: Final[ContextVar[aiohttp.ClientResponse | None]] = ContextVar("upgraded", default=None)
 
@@ -92,10 +93,12 @@ class Dialer:
                 return connection if is_welcomed else None
         except TimeoutError:
             self._outage_log.unreached(DIAL_FAILED, peer_key, address=str(address), error="timeout")
-        except (OSError, aiohttp.ClientError, ValueError) as error:  # A malformed host raises ValueError.
+        except (OSError, aiohttp.ClientError) as error:
             self._outage_log.unreached(
                 DIAL_FAILED, peer_key, address=str(address), error=_failure_reason(error)
             )
+        except ValueError:  # The URL parser or the resolver rejects the host, such as `lake..example`.
+            self._outage_log.unreached(DIAL_FAILED, peer_key, address=str(address), error=MALFORMED_HOST)
         finally:
             if connection is not None and not is_welcomed:
                 connection.hang_up(reset=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import pkgutil
 import re
 import subprocess
@@ -13,7 +14,8 @@ import pytest
 
 from tests.architecture.rules import PACKAGE, PROJECT
 
-KERNEL_LINES_MAX = 21_000
+KERNEL_STATEMENTS_MAX = 11_816
+"""This is 8% more than the 10,941 statements of release 0.5.0. If you raise it, give the reason here."""
 KERNEL = (
     "consensus",
     "ledger",
@@ -45,11 +47,36 @@ def source_files(*modules: str) -> set[Path]:
     return files
 
 
-def test_the_kernel_stays_below_its_line_limit() -> None:
+def count_statements(source: str) -> int:
+    """Count the statements at every depth, except docstrings and the placeholder `...`."""
+    return sum(
+        not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.stmt)
+    )
+
+
+def test_docstrings_comments_and_the_length_of_a_message_do_not_count() -> None:
+    short_source = "def fail(): raise ValueError"
+    long_source = """
+def fail():
+    "Reject the host."
+    # The operator reads this message.
+    raise ValueError(
+        "This is not a valid host name. "
+        "Correct the peer's address."
+    )
+"""
+    assert count_statements(short_source) == count_statements(long_source) == 2
+
+
+@pytest.mark.integration
+def test_the_kernel_stays_within_its_statement_limit() -> None:
     files = source_files(*KERNEL) - source_files(ERROR_CATALOGUE, *CUSTODY_STORES)
-    line_count = sum(len(path.read_bytes().splitlines()) for path in files)
-    assert line_count < KERNEL_LINES_MAX, (
-        f"the kernel has {line_count} lines; move out what does not decide blocks"
+    statement_count = sum(count_statements(path.read_text("utf-8")) for path in files)
+    assert 0 < statement_count <= KERNEL_STATEMENTS_MAX, (
+        f"The kernel has {statement_count} statements. Move out what does not decide blocks, or raise the "
+        "limit and give the reason. Do not cut a check or a message."
     )
 
 

@@ -11,6 +11,15 @@ from tests.architecture.docs_fixtures import CODE, code_blocks, project_files
 from tests.architecture.rules import PROJECT
 from tests.support.tables import for_each
 
+PAGE_WORDS_MAX = 2_500
+UNLIMITED_PAGES = (
+    "CHANGELOG.md",
+    "docs/guides/operators/runbook.md",
+    "docs/guides/operators/upgrading.md",
+    "docs/reference/",
+)
+"""Readers look up one entry in these pages, so their length does no harm."""
+
 GENERATED = re.compile(r"<!-- written by scripts/docs: .*?<!-- end -->", re.DOTALL)
 MANUAL = sorted(
     page
@@ -95,19 +104,17 @@ def test_the_check_finds_unknown_commands_and_options(text, expected):
     assert [unknown_words(words) for words in command_lines(text)] == expected
 
 
-@pytest.mark.parametrize(
-    ("pages", "words_max"), [(MANUAL, 62_000), (APPLICATION_PAGES, 25_000)], ids=["manual", "applications"]
-)
-def test_the_hand_written_pages_stay_within_their_word_budget(pages, words_max):
-    word_count = sum(len(hand_written_text(page).split()) for page in pages)
-    assert 0 < word_count <= words_max, "Remove a topic to make room. Do not compress the sentences."
-
-
 @pytest.mark.integration
-def test_all_markdown_in_the_repository_stays_within_its_word_budget():
-    pages = [path for path in project_files() if path.suffix == ".md"]
-    word_count = sum(len(hand_written_text(page).split()) for page in pages)
-    assert 0 < word_count <= 160_000, "Remove a topic to make room. Do not compress the sentences."
+def test_each_hand_written_page_stays_within_the_word_limit():
+    names = [path.relative_to(PROJECT).as_posix() for path in project_files() if path.suffix == ".md"]
+    word_counts = {
+        name: len(hand_written_text(PROJECT / name).split())
+        for name in names
+        if not name.startswith(UNLIMITED_PAGES)
+    }
+    assert word_counts["README.md"] > 0
+    long_pages = {name: count for name, count in word_counts.items() if count > PAGE_WORDS_MAX}
+    assert long_pages == {}, "Split each page by topic. Do not drop facts or compress the sentences."
 
 
 def test_the_readme_begins_with_the_two_commands_that_need_no_installation():

@@ -8,7 +8,7 @@ from tests.architecture.rules import PACKAGE
 from tests.support.tables import for_each
 
 BUNDLED = [name for name in plugins.names() if (PACKAGE / "applications" / name / "manifest.py").is_file()]
-ADVICE = 'See "Add an application\'s actions" in CONTRIBUTING.md.'
+ADVICE = 'See "Add an application\'s actions" in docs/internals/system-checks.md.'
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from consilium.p2p import tls
 from consilium.p2p.dialer import SHUT_OUT, Dialer
 from consilium.p2p.frame import Lane
 from consilium.p2p.handshake import Verdict, welcome
-from consilium.p2p.outage_log import OutageLog
+from consilium.p2p.outage_log import DialFailure, OutageLog
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 from tests.unit import names
@@ -114,6 +114,17 @@ async def test_dialling_a_closed_port_fails(fast: MeshPolicy) -> None:
 @pytest.mark.parametrize("host", ["lake..example", "a" * 64 + ".example", ".", "1:2", "::::"])
 async def test_dialling_a_malformed_host_fails_without_an_error(fast: MeshPolicy, host: str) -> None:
     assert not await dial(Address(host, 7100), fast)
+
+
+async def test_the_log_explains_a_malformed_host(fast: MeshPolicy) -> None:
+    failure = DialFailure()
+    dialer = Dialer(CHAIN, fast, outage_log=failure)
+    context = Credentials(ONE).client_context(TWO.public)
+    try:
+        assert await dialer.dial(TWO.public, Address("lake..example", 7100), context, Lane.VOTES) is None
+    finally:
+        await dialer.close()
+    assert failure.fields["error"] == "this is not a valid host name or IP address"
 
 
 async def test_dialling_fails_if_another_member_answers_at_the_address(fast: MeshPolicy) -> None:
