@@ -8,7 +8,7 @@ from importlib import import_module
 from consilium import _aliases
 from consilium.ledger import catalogue as _catalogue
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 _aliases.install()
 # A program may raise any documented error code, whichever package declares it.

@@ -1,4 +1,4 @@
-"""Protocol version 7, the stored formats and the roles of release 0.4.0 (commit bd44bff5d) stay unchanged."""
+"""Protocol version 9, the stored formats and the roles of release 0.5.0 (commit 89fb0f5a0) stay unchanged."""
 
 import json
 from dataclasses import replace
@@ -12,7 +12,7 @@ RELEASED = json.loads(Path(__file__).with_name("frozen.json").read_text("utf-8")
 
 
 def test_a_released_version_of_the_rules_gains_loses_and_changes_nothing():
-    assert "shared 7" in RELEASED["rules"]
+    assert "shared 9" in RELEASED["rules"]
     rules = frozen.rules()
     for version, contracts in RELEASED["rules"].items():
         assert rules.get(version) == contracts, f"`{version}` is frozen. Put the change in a new version."

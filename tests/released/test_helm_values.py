@@ -9,7 +9,7 @@ import pytest
 import yaml
 from aiohttp import web
 
-from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES, released
+from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES, RELEASE_0_4, released
 from tests.support.deployed import DEPLOY, program
 from tests.unit.gateway.smart.hospital import serving
 
@@ -26,10 +26,13 @@ INSTALLATIONS = [
     ("ac0df590", {}),
     ("ac0df590", NOT_STRICT),
     ("ac0df590", SEPARATE_GATEWAYS),
-    (PREVIOUS_RELEASE, {}),
+    (RELEASE_0_4, {}),
+    (RELEASE_0_4, {**NOT_STRICT, "strict": False}),
+    (RELEASE_0_4, {**SEPARATE_GATEWAYS, "rpc": {"tlsSecret": "certificate"}}),
+    (RELEASE_0_4, {"environment": {"CONSILIUM_NODE_STRICT": False}}),
+    (PREVIOUS_RELEASE, {"strict": True}),
     (PREVIOUS_RELEASE, {**NOT_STRICT, "strict": False}),
-    (PREVIOUS_RELEASE, {**SEPARATE_GATEWAYS, "rpc": {"tlsSecret": "certificate"}}),
-    (PREVIOUS_RELEASE, {"environment": {"CONSILIUM_NODE_STRICT": False}}),
+    (PREVIOUS_RELEASE, {**SEPARATE_GATEWAYS, "strict": True, "rpc": {"tlsSecret": "certificate"}}),
 ]
 REPLACED_OBJECTS = {("Deployment", "st-anna-fhir"): ("StatefulSet", "st-anna-fhir")}
 """The separate gateways now have volumes for their audit spools."""
@@ -140,7 +143,9 @@ async def test_an_upgrade_keeps_every_object_and_setting(commit, values, render,
 @pytest.mark.parametrize("commit", RECENT_RELEASES)
 async def test_an_upgrade_with_a_copy_of_the_released_defaults_keeps_every_setting(commit, render, upgrade):
     values = yaml.safe_load((chart_of(commit) / "values.yaml").read_text("utf-8"))
-    installed_objects = render(chart_of(commit), values)
+    # Since 0.5.0, the chart needs the mode if it cannot see a cluster. A new installation is strict.
+    options = ("--set", "strict=true") if commit == PREVIOUS_RELEASE else ()
+    installed_objects = render(chart_of(commit), values, *options)
     assert variables_of(await upgrade(installed_objects, values)) == variables_of(installed_objects)
 
 

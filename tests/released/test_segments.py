@@ -1,4 +1,4 @@
-"""A network of the previous release upgrades host by host, votes for segments, and serves old and new clients."""
+"""A network of release 0.4.0 upgrades host by host, votes for segments, and serves old and new clients."""
 
 import asyncio
 import json
@@ -18,7 +18,7 @@ from consilium.runtime.retry import Retry
 from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.upgrade_fixtures import forget_empty_sections, node_of
-from tests.support.copying import PREVIOUS_RELEASE, released, run_released
+from tests.support.copying import RELEASE_0_4, released, run_released
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
 
@@ -34,7 +34,7 @@ async def test_every_client_reads_the_whole_chart_during_and_after_the_upgrade(m
         "first_rules",
         lambda chosen_versions: [operation("rules.found", founded([Rules(SHARED, 7)]))],
     )
-    programs, contents = [node_of(released(PREVIOUS_RELEASE)) for _ in NODES], []
+    programs, contents = [node_of(released(RELEASE_0_4)) for _ in NODES], []
 
     def program_of(node):
         forget_empty_sections(node)
@@ -95,5 +95,5 @@ async def test_every_client_reads_the_whole_chart_during_and_after_the_upgrade(m
             str(tmp_path),
             "--json",
         )
-        output = json.loads(await run_released(PREVIOUS_RELEASE, "records", "read", *options))
+        output = json.loads(await run_released(RELEASE_0_4, "records", "read", *options))
         assert len(output["records"]) == len(contents)

@@ -16,7 +16,7 @@ from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.upgrade_fixtures import forget_empty_sections, node_of
-from tests.support.copying import PREVIOUS_RELEASE, released, run_released
+from tests.support.copying import PREVIOUS_RELEASE, RELEASE_0_4, released, run_released
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -57,7 +57,9 @@ async def log_in(endpoint):
             return (await response.json())["access_token"]
 
 
-@pytest.mark.parametrize(("commit", "protocol_version"), [("ac0df590", 6), (PREVIOUS_RELEASE, 7)])
+@pytest.mark.parametrize(
+    ("commit", "protocol_version"), [("ac0df590", 6), (RELEASE_0_4, 7), (PREVIOUS_RELEASE, 9)]
+)
 async def test_staff_log_in_through_their_application_and_keep_their_access(
     commit, protocol_version, monkeypatch
 ):

@@ -1,6 +1,6 @@
 """Write one canary of each kind to a network of two nodes, and print the patient's id and the relayed calls.
 
-`test_quantum_adversary.py` runs this program with the previous release, and again with this one.
+`test_quantum_adversary.py` runs this program with release 0.4.0, and again with this one.
 """
 
 import asyncio

@@ -23,9 +23,10 @@ from scripts.tooling.distribution.archives import unpack
 
 PROJECT = Path(__file__).resolve().parents[2]
 RELEASED = "499cb9f"
-PREVIOUS_RELEASE = "bd44bff5d"
-"""The commit of version 0.4.0."""
-RECENT_RELEASES = ("ac0df590", PREVIOUS_RELEASE)
+RELEASE_0_4 = "bd44bff5d"
+PREVIOUS_RELEASE = "89fb0f5a0"
+"""The commit of version 0.5.0."""
+RECENT_RELEASES = ("ac0df590", RELEASE_0_4, PREVIOUS_RELEASE)
 """The releases that have a Helm chart and an institution's database."""
 RELEASE_CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "consilium" / "unpacked-releases"

@@ -80,12 +80,8 @@ def long_chart(record_count: int) -> dict[str, Any]:
 def _previous_checkout(folder: Path) -> Path:
     """Copy the previous release, and build its own compiled extension."""
     shutil.copytree(released(PREVIOUS_RELEASE).parent, folder, symlinks=True)
-    # That release abandons an opening after 20 seconds, which a slow machine exceeds.
-    with (folder / "src/consilium/gateway/charts/records.py").open("a", encoding="utf-8") as module:
-        module.write("OPENING_S = 60.0\n")
-    subprocess.run(
-        [sys.executable, "-I", folder / "scripts" / "_extension.py"], check=True, timeout=PROGRAM_TIMEOUT_S
-    )
+    build_script = folder / "scripts/tooling/distribution/extension_build.py"
+    subprocess.run([sys.executable, "-I", build_script], check=True, timeout=PROGRAM_TIMEOUT_S)
     return folder
 
 

@@ -37,7 +37,7 @@ def deploy(folder: Path) -> None:
         old_records = people.read_old_records(network, network.oak_hill)
     with step("Upgrade host by host"):
         operations.upgrade(network)
-    with step("Vote for the new rules"):
+    with step("Vote for any new rules"):
         operations.vote(network)
     with step("Describe each member in one file, and apply it"):
         member_files.describe(network)

@@ -1,7 +1,7 @@
 """Deploy four institutions on separate hosts of this machine, with the commands of the operator's guide.
 
 Each host is a network namespace, 50 ms away from the others, and runs an installed wheel behind the shipped nginx
-configuration. The network starts on the previous release in strict mode, upgrades host by host, and votes for the new
+configuration. The network starts on the previous release in strict mode, upgrades host by host, and votes for any new
 rules. Each member then applies one file, and a patient takes the journey of care while one host is cut off.
 
 The script needs Linux, root, /usr/bin/python3, nginx, PostgreSQL and SeaweedFS. It works in namespaces of its own,

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from tests.support.copying import PREVIOUS_RELEASE, RELEASE_0_4
+
 
 class Command(NamedTuple):
-    """A command line, and its page in `docs/guides/operators`. `is_old` selects the old release's manual."""
+    """A command line, and its page in `docs/guides/operators`. `release` selects an earlier manual."""
 
     page: str
     text: str
-    is_old: bool = False
+    release: str | None = None
 
     def filled_in(self, replacements: dict[str, str]) -> str:
         """Return the command with the operator's values in place of the page's examples."""
@@ -22,8 +24,8 @@ class Command(NamedTuple):
         return text
 
 
-def _commands(page: str, *texts: str, is_old: bool = False) -> tuple[Command, ...]:
-    return tuple(Command(page, text, is_old) for text in texts)
+def _commands(page: str, *texts: str, release: str | None = None) -> tuple[Command, ...]:
+    return tuple(Command(page, text, release) for text in texts)
 
 
 INSTALL: Final = _commands(
@@ -35,6 +37,7 @@ INSTALL: Final = _commands(
     "systemd-sysusers",
     "install -d -o consilium -g consilium -m 700 /var/lib/consilium /srv/backups/consilium",
 )
+# Later manuals found a network from a member's file. These commands must keep working, so the deployment uses them.
 INIT_NODE, FOUND_NETWORK, SHOW_NETWORK, JOIN_NETWORK, START_NODE, NODE_STATUS = _commands(
     "install.md",
     "consilium node init node --name 'St. Anna' --address node.st-anna.example:7100 --generate-passphrase",
@@ -43,13 +46,13 @@ INIT_NODE, FOUND_NETWORK, SHOW_NETWORK, JOIN_NETWORK, START_NODE, NODE_STATUS = 
     "consilium node join node --genesis genesis.json node/card.json",
     "systemctl enable --now consilium",
     "consilium node status node",
-    is_old=True,
+    release=RELEASE_0_4,
 )
 BACK_UP_TO_FOLDER, CREATE_VERIFIED_BACKUP = _commands(
     "install.md",
     "consilium backup init node --to /srv/backups/consilium --recovery-key recovery.key",
     "consilium backup create node --verify",
-    is_old=True,
+    release=RELEASE_0_4,
 )
 PLAN, DOCTOR = _commands("install.md", "consilium plan member.toml", "consilium doctor node")
 SET_BACKUP_ENDPOINT, BACK_UP_TO_BUCKET = _commands(
@@ -60,12 +63,12 @@ SET_BACKUP_ENDPOINT, BACK_UP_TO_BUCKET = _commands(
 COPY_DATABASE: Final = Command(
     "database.md",
     "consilium database copy node --to postgresql://consilium@db.example/consilium --password-file db-password",
-    is_old=True,
+    release=PREVIOUS_RELEASE,
 )
 INIT_GATEWAY: Final = Command(
     "gateways.md",
     "consilium gateway init gateway --node /var/lib/consilium/node --node-url https://node.st-anna.example:7200",
-    is_old=True,
+    release=PREVIOUS_RELEASE,
 )
 UPGRADE: Final = _commands(
     "upgrading.md",

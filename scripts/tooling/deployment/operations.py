@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.appkit import plugins
+from consilium.contracts.registry import SHARED
 from consilium.node.membership.genesis.ceremony import read_card
 from scripts.tooling.deployment import guide, releases, servers
 from scripts.tooling.deployment.hosts import HOME, PROVIDER_NAME, Host, concurrently, require, wait_until
@@ -133,12 +134,11 @@ def upgrade(network: Network) -> None:
             host.follow(command)
         wait_until_healthy([host])
         host.run(f"systemctl start {gateways}")
-        _set_up_backups(network, host)  # This replaces the old release's backup key.
     wait_for_gateways(network)
 
 
 def vote(network: Network) -> None:
-    """Activate the new release's rules. The applications go first, as the manual requires for `recovery`."""
+    """Activate any new rules. The applications go first, as the manual requires for `recovery`."""
     proposer = network.st_anna
     newest_versions = proposer.json(guide.NODE_STATUS.text)["rules"]["ready"]
     # An opt-in version, such as version 3 of `claims`, is no part of an ordinary upgrade.
@@ -152,7 +152,7 @@ def vote(network: Network) -> None:
         ]
 
     names = outdated_rules()
-    require("shared" in names, "The new release has no new version of the shared rules.")
+    require(newest_versions["shared"] == max(SHARED), "The node lacks this checkout's newest shared rules.")
 
     def activate(name: str) -> None:
         proposer.follow(guide.PROPOSE_RULES, {"shared": name, "7d": ACTIVATION_DELAY, "demo/node-0": "node"})
@@ -160,7 +160,8 @@ def vote(network: Network) -> None:
             host.follow(guide.APPROVE_RULES, {"shared": name, "demo/node-1": "node"})
 
     concurrently(activate, [name for name in names if name != "shared"])
-    activate("shared")
+    if "shared" in names:
+        activate("shared")
     wait_until(lambda: not outdated_rules(), "the new rules are in force")
 
 

@@ -30,7 +30,7 @@ from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.readers.reader import Document, Resource
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
-from tests.support.copying import PREVIOUS_RELEASE, released
+from tests.support.copying import RELEASE_0_4, released
 from tests.unit.gateway.endpoints import PATIENT, FakeCharts, chart_of, served
 from tests.unit.ingest.correction_cases import MemoryChart, adt, note
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
@@ -67,8 +67,8 @@ pickle.dump(converted, sys.stdout.buffer)
 
 @contextmanager
 def converters_of_release(files):
-    """Make the readers yield what the previous release converts these files to."""
-    command = [sys.executable, "-P", "-c", CONVERT_AS_RELEASED, str(released(PREVIOUS_RELEASE))]
+    """Make the readers yield what release 0.4.0 converts these files to."""
+    command = [sys.executable, "-P", "-c", CONVERT_AS_RELEASED, str(released(RELEASE_0_4))]
     output = subprocess.run(
         command, input=pickle.dumps(files), capture_output=True, check=True, timeout=120
     ).stdout

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from scripts.tooling.deployment import guide
-from tests.support.copying import PREVIOUS_RELEASE, PROJECT
+from tests.support.copying import PROJECT
 
 PAGES = "docs/guides/operators"
 COMMANDS = [
@@ -17,7 +17,7 @@ COMMANDS = [
 
 
 def test_each_current_command_of_the_deployment_is_in_its_page() -> None:
-    commands = [command for command in COMMANDS if not command.is_old]
+    commands = [command for command in COMMANDS if not command.release]
     assert guide.PLAN in commands
     for command in commands:
         assert command.text in (PROJECT / PAGES / command.page).read_text("utf-8"), command
@@ -25,8 +25,8 @@ def test_each_current_command_of_the_deployment_is_in_its_page() -> None:
 
 @pytest.mark.integration
 def test_each_old_command_of_the_deployment_is_in_the_old_releases_page() -> None:
-    commands = [command for command in COMMANDS if command.is_old]
+    commands = [command for command in COMMANDS if command.release]
     assert guide.INIT_NODE in commands
     for command in commands:
-        page = f"{PREVIOUS_RELEASE}:{PAGES}/{command.page}"
+        page = f"{command.release}:{PAGES}/{command.page}"
         assert command.text in subprocess.check_output(["git", "show", page], cwd=PROJECT, text=True), command
