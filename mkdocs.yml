@@ -47,6 +47,7 @@ not_in_nav: /adr/
 # An entry that ends in a slash lists every page in that folder that no entry before it in its section has named.
 nav:
   - Home: index.md
+  - Known issues: known-issues.md
   - Tutorials:
       - tutorials/evaluate.md
       - tutorials/
