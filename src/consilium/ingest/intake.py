@@ -632,13 +632,16 @@ class Intake:
 
     async def _renew_erased_keys(self, patient_wallet: Wallet, key: PatientKey) -> None:
         """Give each erased category its next key. If the ledger refuses that, only those categories wait."""
-        with contextlib.suppress(RefusedByLedger):
+        patient_session = Session(self._rpc, self._genesis, patient_wallet)
+        custodians = {self._session.identity: self._rpc, **self._other_custodians}
+        try:
             await epochs.renew_erased(
-                Session(self._rpc, self._genesis, patient_wallet),
-                patient_wallet,
-                lambda wallet: self._save(key, wallet),
-                to={self._session.identity: self._rpc, **self._other_custodians},
+                patient_session, patient_wallet, partial(self._save, key), to=custodians
             )
+        except RefusedByLedger:
+            # An attempt that timed out may have started the epoch, whose custodians still need their shares.
+            with contextlib.suppress(Refused):
+                await recording.deliver_shares(patient_session, patient_wallet, custodians)
 
     async def _protect(self, patient_wallet: Wallet) -> None:
         """Protect a managed account if the institution has opted in, unless the wallet is not its only key."""
@@ -693,6 +696,9 @@ class Intake:
         await self._matcher.record_account_grouped(file, patient_wallet.identity)
         # The institution holds the only wallet, so it must manage consent.
         is_managed = isinstance(self._accounts, FolderAccounts | ManagedAccounts)
+        if is_managed and patient_wallet.compartments:
+            # Each attempt to open the compartments adds secrets to the wallet. In an outage, retries stop here instead.
+            await representation.entrust(patient_session, self._session.identity)
         appointment = (
             await representation.entrust_operations(patient_session, self._session.identity)
             if is_managed

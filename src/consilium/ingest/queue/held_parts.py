@@ -21,9 +21,15 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 KEY_ERASED: Final = "records.key_erased"
-RETRIED_CODE_PREFIXES: Final = ("wallet.", KEY_ERASED, "erasure.erased")
+RETRIED_CODE_PREFIXES: Final = (
+    "wallet.",
+    KEY_ERASED,
+    "erasure.erased",
+    "identity.key_taken",
+    "records.already_open",
+)
 """Prefixes of the errors that are repaired outside the review queue. Their items are retried automatically. Release
-0.4.0 reported an erased category as `erasure.erased`.
+0.4.0 reported an erased category as `erasure.erased`, and 0.5.0 gave up an enrolment that it had repeated.
 """
 ACTOR: Final = "the ingestion queue"
 

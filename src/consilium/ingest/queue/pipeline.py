@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 import structlog
 
-from consilium.client.session import Session
+from consilium.client.session import RefusedByLedger, Session
 from consilium.database import PatientRef, errors as database_errors
 from consilium.database.leases import RENEW_EVERY_S
 from consilium.ingest.queue.api import (
@@ -534,7 +534,15 @@ class IngestionPipeline:
         await self.recorders.load_missing(part.recorder for part in parts)
         progress = RecordingProgress()
         try:
-            await self._queue_recorder.record(identity, group_id, parts, progress, is_retry=is_retry)
+            try:
+                await self._queue_recorder.record(identity, group_id, parts, progress, is_retry=is_retry)
+            except RefusedByLedger as refusal:
+                if not is_retry or must_wait(refusal):
+                    raise
+                # A step that timed out may have been committed just ahead of its repetition. The ledger now shows it.
+                await self._queue_recorder.catch_up()
+                progress = RecordingProgress()
+                await self._queue_recorder.record(identity, group_id, parts, progress, is_retry=True)
             await self._settle(identity, part_numbers, parts, progress)
         except Refused as refusal:
             if must_wait(refusal):

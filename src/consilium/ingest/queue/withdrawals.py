@@ -15,6 +15,7 @@ import structlog
 
 from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
+from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ledger.errors import Refused
@@ -49,6 +50,10 @@ class RecordWithdrawer:
             except Refused as refusal:
                 if refusal.code not in _DONE:
                     raise
+                # An earlier attempt may have timed out before it could schedule its request.
+                earlier_request = await self._session.state(ERASURES, erasure_id)
+                if earlier_request is not None and earlier_request.outcome == "pending":
+                    await asyncio.to_thread(self._inbox.schedule_erasure, erasure_id, earlier_request.due_ms)
                 continue
             if erasure_decision.outcome == "pending":
                 await asyncio.to_thread(self._inbox.schedule_erasure, erasure_id, erasure_decision.due_ms)

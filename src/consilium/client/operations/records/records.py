@@ -247,8 +247,16 @@ async def _enrol(
 ) -> bytes:
     existing_identity = await session.state(identities.IDENTITIES, new_identity_id)
     if existing_identity is None:
-        await session.submit([enrol_operation], certified=True)
-    elif (existing_identity.kind, existing_identity.sponsor) != (identity_kind, session.identity):
+        try:
+            await session.submit([enrol_operation], certified=True)
+            return new_identity_id
+        except Refused as refusal:
+            if refusal.code != "identity.key_taken":
+                raise
+            # An earlier attempt that timed out may have been committed first.
+            if (existing_identity := await session.state(identities.IDENTITIES, new_identity_id)) is None:
+                raise
+    if (existing_identity.kind, existing_identity.sponsor) != (identity_kind, session.identity):
         raise Refused("identity.key_taken", new_identity_id.hex())
     return new_identity_id
 
