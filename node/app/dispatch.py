@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from consilium.appkit import contract_digests
+from consilium.client.documents.listings import CAPABILITY as LISTINGS
 from consilium.config.loader import Config
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, PeerFault, Refused
@@ -77,7 +78,7 @@ def build_mesh(
         handler=handler,
         policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
         about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS} {COPIES} "
-        f"{HYBRID} {OPERATORS} {ADDRESSES}{pruning}",
+        f"{HYBRID} {OPERATORS} {ADDRESSES} {LISTINGS}{pruning}",
     )
 
 

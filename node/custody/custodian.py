@@ -35,6 +35,7 @@ from consilium.client.crypto.release import (
 )
 from consilium.client.crypto.segments import make_segment_partial
 from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
+from consilium.client.documents.listings import described_type
 from consilium.client.operations.charts.access import release_digest
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Released
@@ -644,7 +645,7 @@ class Custodian:
         header = open_header_as_custodian(
             head, context, self._wallet.encryption, self._handed_key(record.envelope)
         )
-        return not header.fields.resource_type or header.fields.resource_type in types
+        return not header.fields.resource_type or described_type(header.fields) in types
 
     def _permits(
         self,

@@ -118,6 +118,7 @@ class NodeStatus:
             "primary": self.replica.primary.hex(),
             "validators": self._validators(peers),
             "peers": self._peers(peers),
+            "shared_capabilities": self._shared_capabilities(peers),
             "mempool": {
                 "pending": self.mempool.pending_count,
                 "batches": self.mempool.batch_count,
@@ -230,6 +231,14 @@ class NodeStatus:
             }
             for peer in peers
         ]
+
+    def _shared_capabilities(self, peers: Sequence[PeerStatus]) -> list[str]:
+        """Return what this node, all validators and all other peers that have connected last advertised."""
+        about_by_key = {validator.key: "" for validator in self.executor.context.validators.validators}
+        about_by_key |= {peer.key: peer.about for peer in peers if peer.connected or peer.about}
+        about_by_key[self.node.key] = self.mesh.about
+        shared_words = set.intersection(*(set(about.split()) for about in about_by_key.values()))
+        return sorted(word for word in shared_words if "=" not in word and word != PRUNES)
 
     def _validators(self, peers: Sequence[PeerStatus]) -> list[dict[str, Any]]:
         """Describe each validator. `height` is self-reported, and `away_s` is how long it has been disconnected."""

@@ -18,6 +18,7 @@ from nacl.utils import random
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import HeaderFields, envelope_digest, parse, reference_tag
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
+from consilium.client.documents.listings import described_type
 from consilium.contracts.kernel.conditions import (
     CONDITIONS_BYTES_MAX,
     CONDITIONS_VERSION,
@@ -133,10 +134,10 @@ def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
     """Build the record attributes that consent conditions test, from the authoring institution and the header."""
     names = [fields.full_url] if fields.full_url else []
     if fields.resource_id:
-        names.append(f"{fields.resource_type}/{fields.resource_id}")
+        names.append(f"{described_type(fields)}/{fields.resource_id}")
     return RecordFacts(
         institution=institution,
-        resource_type=fields.resource_type,
+        resource_type=described_type(fields),
         instances=tuple(reference_tag(name) for name in names),
         authors=fields.authors,
         related=fields.related,

@@ -14,13 +14,16 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from consilium.client.crypto import stream
-from consilium.client.crypto.envelope import HEAD_BYTES_MAX, HeaderFields
+from consilium.client.crypto.envelope import HEAD_BYTES_MAX, RESOURCE_TYPE_CHARS_MAX, HeaderFields
 
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope that is loaded with a chart."""
 INLINE_CHARS_MAX: Final = 16 * 1024
 """A listing keeps base64 data up to this length."""
 LISTING_TYPE: Final = "application/vnd.consilium.listing+json"
+TYPE_PREFIX: Final = "ListingOf"
+CAPABILITY: Final = "listings"
+"""A node advertises this if its custodian treats `ListingOfDocumentReference` as `DocumentReference`."""
 FILE: Final = "urn:consilium:file"
 """The extension of `Binary.data` that has a file's source, size and title."""
 RECORD_SIZE: Final = "urn:consilium:record-size"
@@ -92,9 +95,21 @@ def files_in(record_id: bytes, resource: Mapping[str, Any]) -> dict[str, dict[st
     return {f"Binary/{record_id.hex()}.{number}": element for number, element in enumerate(elements)}
 
 
-def listing_header(header: HeaderFields) -> HeaderFields:
-    """Return the header of a record's listing. A consent's conditions treat both records alike."""
-    return msgspec.structs.replace(header, media_type=LISTING_TYPE)
+def listing_header(header: HeaderFields, *, has_own_type: bool = False) -> HeaderFields:
+    """Return the header of a record's listing. A consent's conditions treat both records alike.
+
+    Use `has_own_type` only if every custodian has the CAPABILITY. A Binary's listing never has its own type, because
+    release 0.5.0 needs the type `Binary` to name and erase the file.
+    """
+    resource_type = TYPE_PREFIX + header.resource_type
+    if not has_own_type or header.resource_type == "Binary" or len(resource_type) > RESOURCE_TYPE_CHARS_MAX:
+        resource_type = header.resource_type
+    return msgspec.structs.replace(header, resource_type=resource_type, media_type=LISTING_TYPE)
+
+
+def described_type(header: HeaderFields) -> str:
+    """Return a record's resource type. For a listing, return the type of the record that it describes."""
+    return header.resource_type.removeprefix(TYPE_PREFIX if header.media_type == LISTING_TYPE else "")
 
 
 def resource_listing(record_id: bytes, raw: bytes) -> bytes | None:

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.client.documents.listings import facts_of, parse_object
+from consilium.client.documents.listings import described_type, facts_of, parse_object
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Fetched, Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
@@ -725,7 +725,7 @@ def _chart_records(
                 author=record_line.author,
                 recorded_ms=record_line.anchored_ms,
                 payload=opened_record.payload,
-                type=header.resource_type,
+                type=described_type(header),
                 media_type=header.media_type,
                 full_url=header.full_url,
                 decision=decision,

@@ -486,7 +486,8 @@ async def import_records(
     if any(listings.is_large(len(payload.raw)) for payload in payloads) and not (
         closing is not None and await lacks_reason(session, (await author_of(session)).institution, patient)
     ):
-        payloads = await asyncio.to_thread(_with_listings, payloads)
+        has_own_type = listings.CAPABILITY in (await session.rpc.status()).get("shared_capabilities", ())
+        payloads = await asyncio.to_thread(_with_listings, payloads, has_own_type)
         if anchored and (
             begun := await session.state(records.BUNDLES, (await author_of(session)).institution, bundle)
         ):
@@ -551,7 +552,7 @@ async def import_records(
     )
 
 
-def _with_listings(payloads: Sequence[Payload]) -> list[Payload]:
+def _with_listings(payloads: Sequence[Payload], has_own_type: bool) -> list[Payload]:
     """Append a listing for each large resource, as far as the bundle has room."""
     given_payloads, added_payloads = [], []
     for payload in payloads:
@@ -560,7 +561,7 @@ def _with_listings(payloads: Sequence[Payload]) -> list[Payload]:
         if listings.is_large(len(payload.raw)) and (
             listing := listings.resource_listing(record_id, payload.raw)
         ):
-            header = listings.listing_header(payload.header)
+            header = listings.listing_header(payload.header, has_own_type=has_own_type)
             added_payloads.append(replace(payload, raw=listing, header=header, record=listing_id(record_id)))
     return [*given_payloads, *added_payloads][: records.BUNDLE_RECORDS_MAX]
 
