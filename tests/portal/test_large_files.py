@@ -1,6 +1,7 @@
 """A clinician opens and releases a large document, and the patient opens and erases an uploaded file."""
 
 import json
+import uuid
 
 import pytest
 
@@ -64,3 +65,24 @@ async def test_large_files_are_fetched_on_opening_and_erased_with_their_document
     await patient.page.locator("cs-erase .rows").wait_for()
     records = await records_of(cluster.clients[0], patient_id, with_parts=True)
     assert [record.erased for record in records if is_content(record.record)] == [True]
+
+
+async def test_the_patient_is_told_that_a_shared_file_stays(one_node, visitor):
+    file_id, page = uuid.uuid4(), visitor.page
+    binary = {
+        "resourceType": "Binary",
+        "id": str(file_id),
+        "contentType": "text/plain",
+        "data": "U2hhcmVkIHNjYW4=",
+    }
+    content = {"content": [{"attachment": {"contentType": "text/plain", "url": file_id.urn}}]}
+    letters = [document(title, "text/plain", b"") | content for title in ("First letter", "Second letter")]
+    await import_chart(one_node, binary, *letters)
+    await visitor.log_in(one_node, one_node.patient.wallet, "records")
+    await (await open_document(page, "First letter")).get_by_role("link", name="Have it erased").click()
+    await page.locator("cs-erase button.danger").click()
+    await page.get_by_label("I understand").check()
+    await page.get_by_role("dialog").locator("button.danger").click()
+    await page.get_by_text("An attached file stays").wait_for()
+    records = await records_of(one_node.clients[0], one_node.patient.identity)
+    assert sum(record.erased for record in records) == 1

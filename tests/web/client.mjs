@@ -229,6 +229,9 @@ const acts = {
     const { opened } = await fetchRecords(session, await request(session, { records }));
     return opened.map((one) => Buffer.from(one.payload).toString());
   },
+  async erase({ records, ...where }) {
+    return (await client("erasure")).erase(await sessionOf(where), { records });
+  },
   async erasedKeys({ erasure, ...where }) {
     const { readGenesis } = await import(new URL("../../web/receipt.js", import.meta.url));
     const [{ erasureCertificate }, { verifyCertificate }] = [await client("erasure"), await client("erasure-certificate")];

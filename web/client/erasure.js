@@ -4,7 +4,7 @@ import { fromHex, join, packed } from "../msgpack.js";
 import { stateKey } from "./codec.js";
 import { eventsOfAll, pastEvents } from "./events.js";
 import { tagged } from "./hash.js";
-import { partsOf } from "./record-parts.ts";
+import { partsToErase } from "./record-parts.ts";
 import { require } from "./refused.js";
 import { newId } from "./session.js";
 
@@ -15,16 +15,19 @@ const RECIPIENTS_MAX = 10_000;
  * Have records erased, a compartment through its current epoch, or, with neither, everything. The answer says what came of it,
  * and what is kept back, by whom and until when.
  * @param {import("./session.js").Session} session
- * @param {{records?: string[], compartment?: string, patient?: string, basis?: string}} [what] the records are erased with their stored content
- * @returns {Promise<{erasure: string, outcome: string, due_ms: number, kept: any[], holders: string[]}>}
+ * @param {{records?: string[], compartment?: string, patient?: string, basis?: string}} [what] the records are erased with the files that no other record needs
+ * @returns {Promise<{erasure: string, outcome: string, due_ms: number, kept: any[], holders: string[], kept_files?: string[], unread_records?: string[]}>}
  */
 export async function erase(session, { records = null, compartment = null, patient = session.identity, basis = "consent-withdrawn" } = {}) {
   const epoch = compartment === null ? null : (await session.state("compartment", compartment)).epoch;
   const request = (recordIds) => session.act("erasure.request", { erasure: newId(), patient, records: recordIds, compartment, epoch, basis });
-  const recordIds = records && [...records, ...(await partsOf(session, patient, records))];
+  const parts = records && (await partsToErase(session, patient, records));
+  const recordIds = records && [...records, ...parts.included];
   // The named records go last, so that an interrupted erasure can still find their parts.
   while (recordIds?.length > RECORDS_MAX) await request(recordIds.splice(RECORDS_MAX, RECORDS_MAX));
   const { results: [verdict] } = await request(recordIds);
+  if (parts?.keptFiles.length) verdict.kept_files = parts.keptFiles;
+  if (parts?.unreadRecords.length) verdict.unread_records = parts.unreadRecords;
   return verdict;
 }
 

@@ -1,27 +1,104 @@
-// Finds the listings and content records that must be erased with a record.
+// Finds the files, listings and content records that are erased with a record, by the rules of client/operations/charts/parts.py.
 
 import { type Line, chartOf } from "./chart.js";
 import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
-import { read } from "./reading.js";
+import { LARGE, read, stream } from "./reading.js";
 import type { Session } from "./session.js";
 
-const OUTAGE_CODES = /^(rpc\.|custodian\.stale|vault\.(behind|unavailable))/;
+const OUTAGE_CODES = /^(rpc\.|quota\.|custodian\.stale|vault\.(behind|unavailable))/;
+const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
+const RESOURCE_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Returns the parts of all versions of these records. It reads the records only if their author has stored parts. */
-export async function partsOf(session: Session, patient: string, recordIds: string[]): Promise<string[]> {
-  const lines: Line[] = (await chartOf(session, patient)).filter((line) => !line.isErased);
-  const partAuthors = new Map(lines.filter((line) => isPart(line.record)).map((line) => [line.record, line.author]));
-  const [authors, versions] = [new Set(partAuthors.values()), new Set(recordIds)];
-  for (const version of versions) {
-    for (const { record, later } of lines) if (later && (record === version || later === version)) versions.add(record).add(later);
+type Header = Record<"resource_type" | "resource_id" | "full_url", string>;
+type Links = ReturnType<typeof linksOf>;
+
+const baseOf = (fullUrl: string): string => fullUrl.split("/").slice(0, -2).join("/");
+
+function linksOf({ resource_type: type, resource_id: id, full_url: fullUrl }: Header, text: string) {
+  const [attachments, references] = [[] as string[], [] as string[]];
+  try {
+    JSON.parse(text, (key, value: unknown) => {
+      const urls = key === "url" ? attachments : key === "reference" && !["AuditEvent", "Provenance"].includes(type) ? references : null;
+      if (urls && typeof value === "string") urls.push(...value.split("/_history", 1).filter((url) => FILE_URL.test(url)));
+    });
+  } catch {
+    // A file that is not JSON refers to no other file.
   }
-  const owners = lines.filter((line) => versions.has(line.record) && authors.has(line.author) && !isPart(line.record));
-  const parts = new Set(owners.filter((line) => partAuthors.get(listingId(line.record)) === line.author).map((line) => listingId(line.record)));
-  for await (const { opened, withheld } of read(session, owners.map(({ record }) => (parts.has(listingId(record)) ? listingId(record) : record)))) {
-    for (const { refusal } of withheld) if (OUTAGE_CODES.test(refusal.code)) throw refusal;
-    for (const { payload, author } of opened as unknown as { payload: Uint8Array; author: string }[]) {
-      for (const contentId of contentIdsIn(new TextDecoder().decode(payload))) if (partAuthors.get(contentId) === author) parts.add(contentId);
+  return { isBinary: type === "Binary", fullUrl, localName: `${type}/${id}`, attachments, references, contentIds: contentIdsIn(text) };
+}
+
+async function linksOfLarge(session: Session, recordId: string, decision: unknown): Promise<Links> {
+  const { header, bytes, pieces } = await stream(session, recordId, undefined, decision);
+  const decoder = new TextDecoder();
+  let text = "";
+  if (bytes <= RESOURCE_BYTES_MAX) for await (const piece of pieces) text += decoder.decode(piece, { stream: true });
+  return linksOf(header, text);
+}
+
+/** Returns the parts that an erasure includes, the attached files that it leaves, and the records that were unreadable. */
+export async function partsToErase(session: Session, patient: string, recordIds: string[]): Promise<Record<"included" | "keptFiles" | "unreadRecords", string[]>> {
+  const lines: Line[] = (await chartOf(session, patient)).filter((line) => !line.isErased);
+  const lineById = new Map(lines.map((line) => [line.record, line]));
+  const earlierById = new Map(lines.map((line) => [line.later, line.record]));
+  const linksById = new Map<string, Links | null>();
+  const idsByName = new Map<string, string[]>();
+  const byAuthorOf = (recordId: string, otherIds: Iterable<string>) => [...otherIds].filter((id) => lineById.get(id)?.author === lineById.get(recordId)!.author);
+
+  function versions(ids: string[]): Set<string> {
+    const versionIds = new Set(ids.filter((id) => lineById.has(id)));
+    for (const id of versionIds) for (const next of [lineById.get(id)!.later, earlierById.get(id)]) if (next && lineById.has(next)) versionIds.add(next);
+    return versionIds;
+  }
+
+  async function readLinks(ids: string[]): Promise<void> {
+    const ownerById = new Map(ids.filter((id) => !isPart(id) && !linksById.has(id)).map((id) => [byAuthorOf(id, [listingId(id)])[0] ?? id, id]));
+    for (const ownerId of ownerById.values()) linksById.set(ownerId, null);
+    const note = (id: string, links: Links) => {
+      linksById.set(ownerById.get(id)!, links);
+      for (const name of [links.fullUrl, links.localName]) idsByName.set(name, [...(idsByName.get(name) ?? []), ownerById.get(id)!]);
+    };
+    const unlessUnreadable = (error: { code?: string }) => {
+      if (!error.code || OUTAGE_CODES.test(error.code)) throw error;
+    };
+    for await (const { asked, opened, withheld } of read(session, [...ownerById.keys()])) {
+      for (const { record, header, payload } of opened) note(record, linksOf(header, new TextDecoder().decode(payload)));
+      for (const { record, refusal } of withheld) {
+        if (refusal.code === LARGE) await linksOfLarge(session, record, asked).then((links) => note(record, links), unlessUnreadable);
+        else unlessUnreadable(refusal);
+      }
     }
   }
-  return [...parts].filter((partId) => !recordIds.includes(partId));
+
+  /** Returns the Binaries that a URL in a record can mean. A sender's names count only for the same author. */
+  function targets(recordId: string, url: string): string[] {
+    const [ledgerId, base] = [/Binary\/([0-9a-f]{32})$/.exec(url)?.[1] ?? "", baseOf(linksById.get(recordId)!.fullUrl)];
+    const namedIds = byAuthorOf(recordId, [url, `${base}/${url}`].flatMap((name) => idsByName.get(name) ?? []))
+      .filter((id) => url.includes(":") || !base || ["", base].includes(baseOf(linksById.get(id)!.fullUrl)));
+    const bundledIds = namedIds.filter((id) => lineById.get(id)!.bundle === lineById.get(recordId)!.bundle);
+    return (lineById.has(ledgerId) ? [ledgerId] : bundledIds.length ? bundledIds : namedIds).filter((id) => linksById.get(id)?.isBinary ?? true);
+  }
+
+  const ownerIds = versions(recordIds);
+  await readLinks([...ownerIds]);
+  const urls = [...linksById].flatMap(([ownerId, links]) => links?.attachments.map((url) => [ownerId, url]) ?? []);
+  const compartments = new Set([...ownerIds].map((id) => lineById.get(id)!.compartment));
+  const isWithinReach = (line: Line) => session.identity === patient || [line.compartment, ...line.also].every((id) => compartments.has(id));
+  if (urls.length) await readLinks(lines.filter(isWithinReach).map((line) => line.record));
+
+  const [attachedIds, ownFileIds] = [new Set<string>(), new Set<string>()];
+  for (const [ownerId, url] of urls) {
+    const fileIds = [...versions(targets(ownerId, url))];
+    const isOwn = byAuthorOf(ownerId, versions(fileIds.slice(0, 1))).filter((id) => linksById.has(id)).length === fileIds.length;
+    for (const fileId of fileIds) attachedIds.add(fileId);
+    if (isOwn) for (const fileId of fileIds) ownFileIds.add(fileId);
+  }
+  const neededIds = versions([...linksById].filter(([id]) => !ownerIds.has(id) && !ownFileIds.has(id))
+    .flatMap(([id, links]) => (links ? [...links.attachments, ...links.references].flatMap((url) => targets(id, url)) : byAuthorOf(id, ownFileIds))));
+  const erasedIds = [...new Set([...ownerIds, ...[...ownFileIds].filter((id) => !neededIds.has(id))])];
+  const storedParts = erasedIds.flatMap((id) => byAuthorOf(id, [listingId(id), ...(linksById.get(id)?.contentIds ?? [])]));
+  return {
+    included: [...new Set([...erasedIds, ...storedParts])].filter((id) => !ownerIds.has(id) && !earlierById.has(id)), // The ledger adds later versions.
+    keptFiles: [...attachedIds].filter((id) => !erasedIds.includes(id) && !earlierById.has(id)).toSorted(),
+    unreadRecords: erasedIds.filter((id) => linksById.get(id) === null).toSorted(),
+  };
 }

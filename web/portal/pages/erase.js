@@ -22,6 +22,9 @@ import { save } from "./records-saving.js";
 
 const REASONS = ["consent-withdrawn", "recorded-in-error", "no-longer-needed", "objected", "unlawful"];
 
+/** The results of the erasures that this tab has requested, by id. The ledger does not know which files stayed. */
+const results = new Map();
+
 class ErasePage extends Page {
   static properties = { problem: { state: true } };
 
@@ -89,8 +92,7 @@ class ErasePage extends Page {
   #chosenRecords() {
     const { record } = this.entry;
     const { records } = walletSource(this);
-    const isFile = ({ recordId, resource }) => resource.resourceType === "Binary" && this.entry.attachments.some((file) => file.recordId === recordId);
-    if (!record.isPatientSupplied) return [...new Set([record, ...records.filter(isFile)].map(({ recordId }) => recordId))];
+    if (!record.isPatientSupplied) return [record.recordId];
     return records.filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
   }
 
@@ -111,7 +113,8 @@ class ErasePage extends Page {
       act: async (given) => {
         // Who speaks for somebody decides about what is not sensitive.
         const compartment = what.records || this.isOwn ? undefined : await generalOf(this.session, this.patient);
-        await erase(this.session, { ...what, compartment, patient: this.patient, basis: given.get("basis") });
+        const result = await erase(this.session, { ...what, compartment, patient: this.patient, basis: given.get("basis") });
+        results.set(result.erasure, result);
       },
     });
     if (!done) return;
@@ -131,6 +134,8 @@ class ErasePage extends Page {
     const outcome = isDue ? (one.isOutdated ? "outdated" : "due") : one.outcome === "contested" && this.guardians.has(one.requested_by) ? "stopped" : summary.outcome;
     return html`<h3>${scope}, ${when(one.requested_ms)}</h3>
       <p>${t(`erase.outcome.${outcome}`, { date: day(one.due_ms) })}</p>
+      ${results.get(one.erasure)?.kept_files ? html`<p role="status"><strong>${t("erase.fileKept")}</strong></p>` : nothing}
+      ${results.get(one.erasure)?.unread_records ? html`<p role="status"><strong>${t("erase.fileUnknown")}</strong></p>` : nothing}
       ${one.requested_by === this.session.identity ? nothing : html`<p>${t("erase.past.by")} ${this.#name(one.requested_by)}</p>`}
       ${summary.destroyed ? html`<section class="erasure-part"><h4>${t("erase.destroyed")}</h4><p>${summary.destroyed}</p>
         ${listed("erase.attested", one.attested)}${listed("erase.missing", missing)}${statements(summary.notKept)}</section>` : nothing}

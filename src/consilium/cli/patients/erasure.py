@@ -127,7 +127,7 @@ async def request(
         raise typer.BadParameter("--linked-wallet is for the erasure of all of your own data")
     # The erasure destroys the links, so they are looked up first.
     accounts = await linked_erasure.linked_accounts(session, linked, report) if is_own and not records else []
-    verdict, commit_result = await erasing.request(
+    verdict, commit_result = result = await erasing.request(
         session,
         basis,
         patient=patient,
@@ -137,6 +137,17 @@ async def request(
         finds_links=False,
     )
     answer = _verdict_answer(verdict, commit_result)
+    for file_id in result.kept_files:
+        answer.value.setdefault("kept_files", []).append(file_id.hex())
+        report.note(
+            "An attached file stays, because another record needs it or may need it. "
+            f"To erase it anyway, use --record {file_id.hex()}."
+        )
+    for record_id in result.unread_records:
+        answer.value.setdefault("unread_records", []).append(record_id.hex())
+        report.note(
+            f"Record {record_id.hex()} could not be read. If it had a separate file, that file stays."
+        )
     if compartment is not None:
         await renew_after_erasure(session, signer, patient or session.identity, report)
     if is_own and any("application" in held_item for held_item in answer.value["kept"]):

@@ -15,7 +15,7 @@ import msgspec
 from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import chain_from, counterpart
 from consilium.client.operations.charts.charts import person_of
-from consilium.client.operations.charts.parts import parts_of
+from consilium.client.operations.charts.parts import ErasureParts, parts_of, parts_to_erase
 from consilium.client.operations.charts.patient_data import merged_accounts_of
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
@@ -62,11 +62,16 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
         merged_accounts: The accounts that an institution's staff have merged with this one, which keep their
             records too. It is None in the same cases.
         unreached_institutions: The institutions that did not say whether they have merged this account.
+        kept_files: The attached files that stay, because another record needs them or may need them. A request that
+            names such a file erases it.
+        unread_records: The records that could not be read before the erasure, so that their files may remain.
     """
 
     linked_accounts: tuple[bytes, ...] | None = None
     merged_accounts: tuple[bytes, ...] | None = None
     unreached_institutions: tuple[bytes, ...] = ()
+    kept_files: tuple[bytes, ...] = ()
+    unread_records: tuple[bytes, ...] = ()
 
 
 async def request(
@@ -83,9 +88,9 @@ async def request(
 ) -> ErasureResult:
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
-    The erasure of a record covers all its versions and its large files (`parts`). What does not fit into one erasure
-    gets further ones, which `contest` and `carry_out` include. It reaches no linked or merged account, so the
-    result names those.
+    The erasure of a record covers all its versions and the files that no other record needs. What does not fit
+    into one erasure gets further ones, which `contest` and `carry_out` include. It reaches no linked or merged
+    account, so the result names those.
 
     Args:
         session: The requester's session.
@@ -120,9 +125,13 @@ async def request(
         epoch=epoch,
         basis=basis,
     )
+    parts = ErasureParts([])
     if body.records:
-        part_ids = await parts_of(session, body.patient, body.records, with_binaries=not keeps_binaries)
-        body = await _with_parts(session, body, body.records + part_ids)
+        if keeps_binaries:
+            parts = ErasureParts(await parts_of(session, body.patient, body.records, with_binaries=False))
+        else:
+            parts = await parts_to_erase(session, body.patient, body.records)
+        body = await _with_parts(session, body, body.records + parts.included)
     for further_erasure_id, first_record_id in (
         await _further_chains(session, body.erasure, body.patient, body.records)
     ).items():
@@ -141,6 +150,7 @@ async def request(
     result = ErasureResult(
         _verdict(await session.submit([operation("erasure.request", body)], certified=True))
     )
+    result.kept_files, result.unread_records = parts.kept_files, parts.unread_records
     if person is not None and session.identity not in person.unreached:
         result.linked_accounts = tuple(person.accounts[1:])
     if merges is not None:
