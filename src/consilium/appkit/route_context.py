@@ -141,6 +141,12 @@ class Context(JobContext, Protocol):
         id may be one that the calling system assigned.
         """
 
+    async def merged_accounts(self, patient: bytes) -> list[bytes]:
+        """Return an account, followed by the `visible` accounts that staff have merged with it.
+
+        Data stays under its own account, so read each one. A token for one patient gets no other account.
+        """
+
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names of the institution's patients. Unknown patients and those not `visible` are left out."""
 

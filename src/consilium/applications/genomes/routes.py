@@ -63,8 +63,13 @@ async def variants(context: Context, request: Request) -> Response:
     genomes = await read_genomes(caller.session, caller.purpose, patient, requester)
     if not await context.visible([patient]):
         raise NOT_FOUND(NOTHING_READABLE)
+    other_accounts = (await context.merged_accounts(patient))[1:]
+    # The ledger does not apply one account's block to a merged account.
+    other_accounts = sorted(await context.visible(other_accounts, completely=True)) if other_accounts else []
+    for account in other_accounts:
+        genomes += await read_genomes(caller.session, caller.purpose, account, requester)
     ticket = await asyncio.to_thread(_ticket, genomes, requested_range, request.parameters.part == "header")
-    return Response(ticket, patients=[patient])
+    return Response(ticket, patients=[patient, *other_accounts])
 
 
 async def service_info(context: Context, request: Request) -> Response:

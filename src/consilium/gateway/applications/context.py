@@ -221,6 +221,10 @@ class RouteContext(ApplicationContext):
         account = await self.services.patients.find(name)
         return account if covers_patient(requester, account) else None
 
+    async def merged_accounts(self, patient: bytes) -> list[bytes]:
+        """Return an account, followed by the merged accounts that the caller may see."""
+        return [patient, *await self.services.gate.joined_accounts(self._requester, patient)]
+
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
         """Return those of `accounts` that the caller may see under both the access token's patient restrictions and the
         ledger's access rules.

@@ -18,10 +18,12 @@ from consilium.formats import Json
 async def patient_balance(context: Context, request: Request) -> Response:
     """Return the patient's unpaid share of the decided claims in each currency, and how many claims leave it open."""
     office, patient = await office_of(context), bytes.fromhex(request.path["id"])
+    accounts = await context.merged_accounts(patient)
     claims = await office.book.query(
         lambda tables: {
             claim.id: claim
-            for cover in tables.covers_of(patient)
+            for account in accounts
+            for cover in tables.covers_of(account)
             for claim in tables.on_cover(cover.view.look)
         }
     )
@@ -55,7 +57,7 @@ async def patient_balance(context: Context, request: Request) -> Response:
         {"name": "owed", "valueMoney": write.amount(owed[currency], currency)} for currency in sorted(owed)
     ]
     parameters.append({"name": "undetermined", "valueInteger": undetermined_count})
-    return Response({"resourceType": "Parameters", "parameter": parameters}, patients=[patient])
+    return Response({"resourceType": "Parameters", "parameter": parameters}, patients=accounts)
 
 
 ROUTES: Final = (

@@ -130,15 +130,21 @@ async def explain_claim(context: Context, request: Request) -> Response:
 
 async def explain_patient(context: Context, request: Request) -> Response:
     """Return a Bundle with the ExplanationOfBenefit of each of a patient's answered claims."""
-    office, patient_id = await office_of(context), bytes.fromhex(request.path["id"])
+    office, accounts = (
+        await office_of(context),
+        await context.merged_accounts(bytes.fromhex(request.path["id"])),
+    )
     claims = await office.book.query(
         lambda tables: [
-            claim for cover in tables.covers_of(patient_id) for claim in tables.on_cover(cover.view.look)
+            claim
+            for account in accounts
+            for cover in tables.covers_of(account)
+            for claim in tables.on_cover(cover.view.look)
         ]
     )
     readable_ids = await readable_claims(context, office, claims)
     claims = [claim for claim in claims if claim.id in readable_ids]
-    return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient_id])
+    return Response(answers.bundle(await answers.explanations(office, claims)), patients=accounts)
 
 
 async def _submit(context: Context, service: ClaimsService, bill: ClaimDocument) -> KnownClaim:

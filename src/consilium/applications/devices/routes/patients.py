@@ -175,14 +175,19 @@ async def trends(context: Context, request: Request) -> Response:
     if patient is None or not await context.visible([patient], completely=True):
         raise RouteError(NOT_A_PATIENT("no such patient is visible to you"), 404)
     since_ms = context.session.clock_ms - request.parameters.days * DAY_MS
+    accounts = sorted(await context.visible(await context.merged_accounts(patient), completely=True))
     stored_readings = await database.ask(
-        lambda transaction: readings(
-            transaction, assignments.person_of(transaction, patient), since_ms, codec.UINT_MAX
-        )
+        lambda transaction: [
+            reading
+            for account in accounts
+            for reading in readings(
+                transaction, assignments.person_of(transaction, account), since_ms, codec.UINT_MAX
+            )
+        ]
     )
     patient_trends = await asyncio.to_thread(_compute_trends, stored_readings, owner.time_zone)
     return Response(
-        Trends((await context.names([patient])).get(patient, ""), patient_trends), patients=[patient]
+        Trends((await context.names([patient])).get(patient, ""), patient_trends), patients=accounts
     )
 
 

@@ -71,8 +71,15 @@ async def search(context: Context, request: Request) -> Response:
     if patient is None or not (name := await _visible_patient_name(context, patient)):
         raise RouteError(NOT_REGISTERED("no patient has this record number"), 404, field="patient")
     caller_teams = await own_teams(context)
+    accounts = [
+        account
+        for account in await context.merged_accounts(patient)
+        if account == patient or await context.visible([account], completely=True)
+    ]
     patient_threads = await store_of(context).run(
-        lambda transaction: threads.of_patient(transaction, patient)
+        lambda transaction: [
+            thread for account in accounts for thread in threads.of_patient(transaction, account)
+        ]
     )
     death = (await deaths.stages(context.session, context.database, [patient])).get(patient)
     rows = [
@@ -82,7 +89,7 @@ async def search(context: Context, request: Request) -> Response:
     ]
     return Response(
         views.PatientInbox(patient.hex(), name, rows, _open_team_names(caller_teams.values())),
-        patients=[patient],
+        patients=accounts,
     )
 
 

@@ -17,6 +17,7 @@ from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes.ordering import Id
 from consilium.applications.prescription.routes.shared import (
     exclusive,
+    merged_slips_of,
     require_readable,
     saved_slips_of,
     store_of,
@@ -45,7 +46,7 @@ async def cancel(context: Context, request: Request) -> Response:
     chart shows it as stopped, as it does one that has been dispensed in full.
     """
     patient = bytes.fromhex(request.value.patient)
-    slips = (saved_slip.slip() for saved_slip in await saved_slips_of(context, patient))
+    slips = (saved_slip.slip() for saved_slip in await merged_slips_of(context, patient))
     slip = next((slip for slip in slips if chart_entries.order_id(slip) == request.value.order), None)
     if slip is None or not await context.visible([patient]):
         raise contract.UNKNOWN("this institution has no such prescription for the patient")
@@ -55,6 +56,13 @@ async def cancel(context: Context, request: Request) -> Response:
 
 async def stop(context: Context, slip: View, patient: bytes) -> SlipStatus:
     """Cancel or suspend one of the institution's prescriptions, update its chart entry, and return its status."""
+    for account in (await context.merged_accounts(patient))[1:]:
+        order_ids = {
+            chart_entries.order_id(saved_slip.slip()) for saved_slip in await saved_slips_of(context, account)
+        }
+        if chart_entries.order_id(slip) in order_ids:
+            patient = account  # The chart entry stays in the account for which it was written.
+            context.desk.log_read([account])
     async with exclusive(context, slip):
         if (await require_readable(context.desk, await client.show(context.session, slip))).text is None:
             raise contract.DELETED()

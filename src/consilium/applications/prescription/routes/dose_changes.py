@@ -17,7 +17,7 @@ from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.document import Prescription, Text
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import cancellations
-from consilium.applications.prescription.routes.shared import is_readable, saved_slips_of
+from consilium.applications.prescription.routes.shared import is_readable, merged_slips_of
 from consilium.applications.prescription.workflows import chart_entries, fhir_export
 from consilium.applications.prescription.workflows.status_text import state_of
 from consilium.formats import strict, values
@@ -32,7 +32,7 @@ async def outdated_prescriptions(context: Context, patient: bytes | None, new_te
     prior_ids = {new_text.prescription.replaces}
     for link in values.parts(new_request.get("priorPrescription")):
         prior_ids |= chart_entries.order_ids(link)
-    saved_slips = await saved_slips_of(context, patient)
+    saved_slips = await merged_slips_of(context, patient)
     slips = (saved_slip.slip() for saved_slip in saved_slips)
     prior_slip = next((slip for slip in slips if chart_entries.order_id(slip) in prior_ids), None)
     if (
@@ -86,7 +86,7 @@ async def note_other_dosages(context: Context, patient: bytes, new_text: Text) -
 
     A new order ends none of them, because it may be meant in addition, such as an evening dose.
     """
-    saved_slips, new_dosage = await saved_slips_of(context, patient), _dosage_of(new_text)
+    saved_slips, new_dosage = await merged_slips_of(context, patient), _dosage_of(new_text)
     for slip in _open_slips_like(new_text.prescription, saved_slips, await context.session.tip_ms()):
         try:
             status = await client.show(context.session, slip)

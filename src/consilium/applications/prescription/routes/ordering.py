@@ -13,9 +13,10 @@ from consilium.applications.prescription.errors import NO_EARLIER_ORDER
 from consilium.applications.prescription.formats import renewals
 from consilium.applications.prescription.model.drug_search import DrugIndex, Product
 from consilium.applications.prescription.routes import decision_lines
-from consilium.applications.prescription.routes.shared import saved_slips_of
+from consilium.applications.prescription.routes.shared import merged_slips_of
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.formats import decision_records
+from consilium.ledger.api import Refused
 
 PRODUCTS_MAX: Final = 20
 INDEX_LIFETIME_MS: Final = 60_000
@@ -88,6 +89,12 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     patient = bytes.fromhex(query.patient)
     refill_request = await find_refill_request(context, patient, query.message) if query.message else None
     chart = await context.chart(patient, "MedicationRequest", "Medication")
+    for account in (await context.merged_accounts(patient))[1:]:
+        try:
+            chart += await context.chart(account, "MedicationRequest", "Medication", permitted_only=True)
+        except Refused as refusal:
+            if refusal.code != "gateway.denied":
+                raise
     if query.order:
         order = renewals.find_by_reference(chart, query.order)
     else:
@@ -112,7 +119,7 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     draft_body = {"resourceType": "Parameters", "parameter": parameters}
     own_ids = {
         chart_entries.order_id(saved_slip.slip())
-        for saved_slip in await saved_slips_of(context, patient)
+        for saved_slip in await merged_slips_of(context, patient)
         if saved_slip.seen and saved_slip.seen.clinic == context.session.identity.hex()
     }
     refill = Refill(

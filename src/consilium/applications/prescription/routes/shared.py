@@ -59,6 +59,12 @@ async def saved_slips_of(context: JobContext, patient: bytes) -> list[Kept]:
     return [saved_slip for _, saved_slip in rows]
 
 
+async def merged_slips_of(context: Context, patient: bytes) -> list[Kept]:
+    """Return the saved slips of an account and of the accounts that staff have merged with it."""
+    accounts = await context.merged_accounts(patient)
+    return [saved_slip for account in accounts for saved_slip in await saved_slips_of(context, account)]
+
+
 def categories_of(prescription: Prescription) -> frozenset[int]:
     """Return a prescription's sensitive categories. This blocks."""
     return sensitivity.categories_of(prescription.bundle)

@@ -49,25 +49,17 @@ class PrintableCard(msgspec.Struct, frozen=True):
 
 async def issue(context: Context, request: Request) -> Response:
     """Handle the FHIR operation `$health-cards-issue` by issuing cards for the patient's matching doses."""
-    selection, account = issue_parameters.read(request), await patient_in_path(context, request)
-    registry = DoseRegistry(context)
-    async with registry.locked(account):
-        selected_doses = [
-            dose
-            for dose in await _attestable_doses(registry, account)
-            if selection.includes(dose.vaccination)
-        ]
-        issued_cards = await registry.cards(selected_doses, selection.identity_claims)
+    accounts, issued_cards = await _all_cards(context, request, issue_parameters.read(request))
     parameters = [{"name": "verifiableCredential", "valueString": card.jws} for card in issued_cards]
     response_fields = (
         {"parameter": [*parameters, *_resource_links(context, issued_cards)]} if issued_cards else {}
     )
-    return Response({"resourceType": "Parameters", **response_fields}, patients=[account])
+    return Response({"resourceType": "Parameters", **response_fields}, patients=accounts)
 
 
 async def printable(context: Context, request: Request) -> Response:
     """Return a patient's cards with their QR codes."""
-    account, issued_cards = await _all_cards(context, request)
+    accounts, issued_cards = await _all_cards(context, request)
     registry = DoseRegistry(context)
 
     def draw(card: IssuedCard) -> PrintableCard:
@@ -75,17 +67,15 @@ async def printable(context: Context, request: Request) -> Response:
         last_dose, dose_ids = card.doses[-1], [registry.id_of(dose).hex() for dose in card.doses]
         return PrintableCard(card.jws, last_dose.vaccination.label, last_dose.performer, dose_ids, codes)
 
-    return Response(
-        await asyncio.to_thread(lambda: [draw(card) for card in issued_cards]), patients=[account]
-    )
+    return Response(await asyncio.to_thread(lambda: [draw(card) for card in issued_cards]), patients=accounts)
 
 
 async def download(context: Context, request: Request) -> Response:
     """Return a patient's cards as a file for a wallet."""
-    account, issued_cards = await _all_cards(context, request)
+    accounts, issued_cards = await _all_cards(context, request)
     headers = {"Content-Disposition": f'attachment; filename="vaccinations{inputs.FILE_SUFFIX}"'}
     return Response(
-        inputs.write_file([card.jws for card in issued_cards]), headers=headers, patients=[account]
+        inputs.write_file([card.jws for card in issued_cards]), headers=headers, patients=accounts
     )
 
 
@@ -138,10 +128,25 @@ async def _synced_registry(context: Context) -> DoseRegistry:
     return registry
 
 
-async def _all_cards(context: Context, request: Request) -> tuple[bytes, list[IssuedCard]]:
-    registry, account = DoseRegistry(context), await patient_in_path(context, request)
-    async with registry.locked(account):
-        return account, await registry.cards(await _attestable_doses(registry, account))
+async def _all_cards(
+    context: Context, request: Request, selection: issue_parameters.Selection | None = None
+) -> tuple[list[bytes], list[IssuedCard]]:
+    """Return a patient's accounts and cards. No card mixes accounts, because staff can undo a merge."""
+    registry, issued_cards = DoseRegistry(context), list[IssuedCard]()
+    async with registry.locked(await patient_in_path(context, request)) as accounts:
+        for account in accounts:
+            try:
+                doses = await _attestable_doses(registry, account)
+            except Refused as error:
+                if account == accounts[0] or error.code != "gateway.denied":
+                    raise
+                continue
+            if selection is None:
+                issued_cards += await registry.cards(doses)
+            else:
+                selected_doses = [dose for dose in doses if selection.includes(dose.vaccination)]
+                issued_cards += await registry.cards(selected_doses, selection.identity_claims)
+    return accounts, issued_cards
 
 
 async def _attestable_doses(registry: DoseRegistry, account: bytes) -> list[Dose]:

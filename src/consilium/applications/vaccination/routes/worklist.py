@@ -108,12 +108,13 @@ async def worklist(context: Context, request: Request) -> Response:
 async def of_patient(context: Context, request: Request) -> Response:
     """Read a patient's chart, and list their doses."""
     registry, account = DoseRegistry(context), await patient_in_path(context, request)
-    async with registry.locked(account):
-        await charts.read(registry, account)
-        rows = [_row(registry, dose) for dose in await registry.of_patient(account)]
+    async with registry.locked(account) as accounts:
+        await charts.read_merged(registry, accounts)
+        rows = [_row(registry, dose) for member in accounts for dose in await registry.of_patient(member)]
+    rows.sort(key=lambda row: (row.day, row.against))
     name = (await context.names([account])).get(account, "")
     born = (await charts.patient_of(registry, account)).get("birthDate", "")
-    return Response(PatientDoses(name, born, rows), patients=[account])
+    return Response(PatientDoses(name, born, rows), patients=accounts)
 
 
 async def record(context: Context, request: Request) -> Response:
@@ -126,14 +127,14 @@ async def record(context: Context, request: Request) -> Response:
         vaccination, name = fhir.read_dose(immunization, await charts.patient_of(registry, account), None)
     entry.require_plausible(vaccination, await client.last_day(context.session))
     dose = Dose(account, vaccination, name)
-    async with registry.locked(account):
-        await charts.read(registry, account)
-        stored_dose = await registry.get(registry.id_of(dose))
+    async with registry.locked(account) as accounts:
+        await charts.read_merged(registry, accounts)
+        stored_dose = await registry.get(registry.id_of(await registry.in_stored_account(dose)))
         if stored_dose is not None and stored_dose.state != "revoked":
             if stored_dose.vaccination != vaccination:
                 error = BAD_ENTRY("the patient already has another record of this vaccination on that day")
                 raise RouteError(error, 409, field="day")
-            return Response(_row(registry, stored_dose), 200, patients=[account])
+            return Response(_row(registry, stored_dose), 200, patients=[stored_dose.account])
         dose = msgspec.structs.replace(dose, order=_filed_id(registry, dose))
         await context.file({**immunization, "id": dose.order})
         return Response(_row(registry, await registry.put(dose)), patients=[account])

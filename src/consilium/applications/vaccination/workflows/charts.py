@@ -85,6 +85,16 @@ async def read(registry: DoseRegistry, account: bytes) -> list[Dose]:
     return certifiable_doses
 
 
+async def read_merged(registry: DoseRegistry, accounts: Sequence[bytes]) -> None:
+    """Update the stored doses of each account from its own chart. Only the first chart must be readable."""
+    for account in accounts:
+        try:
+            await read(registry, account)
+        except Refused as error:
+            if account == accounts[0] or error.code not in UNREADABLE:
+                raise
+
+
 async def patient_of(registry: DoseRegistry, account: bytes) -> dict[str, Any]:
     """Read a patient's Patient resource from their chart, subject to the gateway's access checks."""
     own_did = did_of_identity(registry.session.chain_id, registry.session.identity)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from base64 import b64encode
 from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final, Literal
 
@@ -75,14 +75,18 @@ class DoseRegistry:
         await revocation.catch_up(self.session, self.store)
 
     @asynccontextmanager
-    async def locked(self, account: bytes) -> AsyncIterator[None]:
-        """Lock a patient's doses against other requests and gateways. Raises `erasure.erased`."""
+    async def locked(self, account: bytes) -> AsyncIterator[list[bytes]]:
+        """Lock the doses of an account and its merged accounts, and yield those accounts. Raises `erasure.erased`."""
         database = self.context.database
-        lock_index = database.patient_ref(account)[0] % LOCKS
-        async with database.exclusive(f"vaccination-{lock_index}", LOCK_TIMEOUT_S):
+        accounts = await self.context.merged_accounts(account)
+        async with AsyncExitStack() as locks:
+            for lock_index in sorted({database.patient_ref(member)[0] % LOCKS for member in accounts}):
+                await locks.enter_async_context(
+                    database.exclusive(f"vaccination-{lock_index}", LOCK_TIMEOUT_S)
+                )
             await require_not_erased(self.session, account)
             await self.catch_up()
-            yield
+            yield accounts
 
     async def get(self, dose_id: bytes) -> Dose | None:
         """Return a dose, or None."""
@@ -125,6 +129,14 @@ class DoseRegistry:
             )
         ]
         return matching_doses[0] if len(matching_doses) == 1 else stored_dose
+
+    async def in_stored_account(self, dose: Dose, *, by_order: bool = False) -> Dose:
+        """Return a dose under the merged account that already has it, if any, so that it is not stored twice."""
+        accounts = await self.context.merged_accounts(dose.account)
+        for account in accounts if len(accounts) > 1 else ():
+            if await self.find(candidate := replace(dose, account=account), by_order=by_order):
+                return candidate
+        return dose
 
     async def require_permit(self) -> str:
         """Check that the institution has a valid permit to certify vaccinations, and return its name in that permit.

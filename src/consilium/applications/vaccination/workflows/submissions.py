@@ -7,7 +7,7 @@ skipped and the others are certified.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Literal
 
 from consilium.applications.vaccination.errors import BAD_ENTRY
@@ -83,6 +83,7 @@ async def process(
 
     With `in_chart`, the certified doses are also filed in the patient's chart.
     """
+    batch = [await _in_stored_account(registry, submitted_dose) for submitted_dose in batch]
     if failures := [
         failure for index in range(len(batch)) if (failure := await _check(registry, batch, index))
     ]:
@@ -90,8 +91,16 @@ async def process(
     if any(not submitted_dose.problem for submitted_dose in batch):
         await registry.require_permit()
     results = [await _apply(registry, batch, index, in_chart) for index in range(len(batch))]
-    await registry.file_cards(account)
+    for changed_account in sorted({account, *(report.dose.account for report in batch if report.dose)}):
+        await registry.file_cards(changed_account)
     return results
+
+
+async def _in_stored_account(registry: DoseRegistry, report: SubmittedDose) -> SubmittedDose:
+    if report.dose is None or not report.dose.vaccination.codes:
+        return report
+    by_order = report.retracts or report.action != "add"
+    return replace(report, dose=await registry.in_stored_account(report.dose, by_order=by_order))
 
 
 async def file_repeated(registry: DoseRegistry, batch: Sequence[SubmittedDose]) -> None:

@@ -147,7 +147,13 @@ async def choices(context: Context, request: Request) -> Choices:
 
 async def search(context: Context, request: Request) -> Worklist:
     """List appointments."""
-    return await _search(context, request.parameters)
+    query: Query = request.parameters
+    accounts = {
+        account.hex()
+        for patient in query.patient
+        for account in await context.merged_accounts(bytes.fromhex(patient))
+    }
+    return await _search(context, replace(query, patient=sorted(accounts)))
 
 
 async def read(context: Context, request: Request) -> Entry:
@@ -394,7 +400,7 @@ async def _replacing(context: Context, appointment: Appointment, earlier_visit: 
         return moved  # An earlier attempt of this request has already moved the appointment.
     if (
         earlier is None
-        or earlier.patient != appointment.patient
+        or earlier.patient not in await context.merged_accounts(appointment.patient)
         or earlier.status not in ("booked", "no-show")
     ):
         raise _invalid("replaces", "the patient has no such appointment that can be moved")
