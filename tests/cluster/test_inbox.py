@@ -191,8 +191,20 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             await create(hospital, hospital_ehr, result(now(cluster), 7.4, "HH", basedOn=based_on, **subject))
             (answer,) = await expect(partner, "result!")
             assert answer["is_responsible"]
+            assert answer["order"] == "Potassium"
             await acknowledge(partner, answer)
             await acknowledge(doctor, *await expect(doctor, "result!"))
+
+            nurse = await practice.person("Noor", "devices.monitoring-nurse")
+            parts = tuple(
+                inbox.Part("Panel", b"", kind, flag="H") for kind in ("Observation", "DiagnosticReport")
+            )
+            panel = inbox.Item(account, "panel", "result", parts, clinician=nurse.wallet.identity)
+            await asyncio.to_thread(stored, cluster, PRACTICE, inbox.add, panel, ada.clock_ms)
+            (partly_shown,) = await expect(nurse, "result")
+            reply = await nurse.post(f"/staff/inbox/{partly_shown['id']}/acknowledgement", {"version": 1})
+            assert "a colleague must acknowledge" in reply.text
+            await acknowledge(doctor, *await expect(doctor, "result"))
 
             order_id = await create(practice, practice_ehr, order | {"code": HIV_TEST})
             (request,) = await LOCAL_POLL.poll(lambda: refused_requests(cluster, account))

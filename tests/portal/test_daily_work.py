@@ -52,6 +52,10 @@ def admission_with_critical_result(patient):
             ],
         },
     ]
+    for number, flag in enumerate("NNNNHHHHL"):
+        coding = {"system": f"{terminology}/v3-ObservationInterpretation", "code": flag}
+        test = {"code": {"text": f"Panel test {number}"}, "interpretation": [{"coding": [coding]}]}
+        resources.append(resources[2] | test | {"valueQuantity": {"value": number, "unit": "mg/dL"}})
     entries = [{"resource": resource} for resource in resources]
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
@@ -86,6 +90,9 @@ async def work_through_inbox(demo, visitor):
     await expect(items.first).to_contain_text("6.9 mmol/L", timeout=NOTICE_WAIT_MS)
     await expect(items.first).to_contain_text("Critical")
     await expect(items.filter(has_text="acute kidney injury").first).to_be_visible(timeout=NOTICE_WAIT_MS)
+    panel = items.filter(has_text="Panel test")
+    await expect(panel.locator("li .badge:visible")).to_have_count(5)
+    await expect(panel.locator("summary")).to_have_text("4 more normal results")
     await visitor.look("today")
 
     await items.first.get_by_role("link").click()
@@ -93,7 +100,10 @@ async def work_through_inbox(demo, visitor):
     await expect(page.locator(".alerts")).to_contain_text("In hospital")
     await expect(page.locator(".alerts")).to_contain_text("St. Anna, since")
     await expect(page.locator(".new-records")).to_contain_text("records are new since your last visit")
-    await expect(page.locator("[data-section='results.latest'] tr:has(.badge.new)")).to_contain_text("6.9")
+    await expect(page.locator("[data-section='results.latest'] tr:has(.badge.new)").first).to_contain_text(
+        "6.9"
+    )
+    await expect(page.locator("[data-section='results.latest']")).to_contain_text("Panel test 8")
     await check_header(visitor, "header-after-admission", "latex", "6.9 mmol/L", "St. Anna, since")
     await visitor.look("chart-admitted")
 

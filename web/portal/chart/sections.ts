@@ -62,11 +62,11 @@ function newest(context: ChartContext, kind: Category, entries: PortalEntry[]): 
 
 const remainder = (count: number): Markup => (count > 0 ? html`<p class="empty">${t("chart.more", { count })}</p>` : nothing);
 
-/** Renders the latest value of the first few tests, and of every test whose latest value is critical. */
+/** Renders the latest value of the first few tests, and of every test whose latest value is critical or abnormal. */
 function latestResults(context: ChartContext, category: Series["category"]): TemplateResult {
   const series = confirmedSeries(context.chart, category);
   const all = category === "results" ? byUrgency(series) : series;
-  const shown = all.filter((one, index) => index < SUMMARY_RESULTS || latest(one).interpretation?.level === "critical");
+  const shown = all.filter((one, index) => index < SUMMARY_RESULTS || ["critical", "abnormal"].includes(latest(one).interpretation?.level ?? ""));
   const entries = ofCategory(context, category);
   if (!all.length) return newest(context, category, entries);
   return html`${resultsTable(context, shown)}${remainder(all.length - shown.length)}${unconfirmedEntries(context, entries)}

@@ -38,6 +38,8 @@ export interface Item {
   application: string;
   link: string;
   death: string | null;
+  /** The title of the order that the item answers, such as a panel's name. */
+  order?: string;
 }
 
 export interface ItemPage {

@@ -11,7 +11,7 @@ import { remember, remembered } from "../work/chart-source.js";
 import type { Item, ItemPart } from "./api.ts";
 import { t } from "./texts.ts";
 
-/** A stay's further results are behind a disclosure, unless they are critical or have changed. */
+/** Further results are behind a disclosure only if their sender has flagged them as normal, and they have not changed. */
 const PARTS_SHOWN = 3;
 
 export const kindText = ({ kind }: Item): string => t(has(`today.kind.${kind}`) ? `today.kind.${kind}` : "today.kind.task");
@@ -28,7 +28,7 @@ function partLine({ title, value, flag, is_critical: isCritical, change, time_ms
 }
 
 function partList({ parts }: Item): TemplateResult {
-  const shown = parts.filter((part, index) => index < PARTS_SHOWN || part.is_critical || part.change);
+  const shown = parts.filter((part, index) => index < PARTS_SHOWN || part.is_critical || part.change || part.flag !== "N");
   const others = parts.filter((part) => !shown.includes(part));
   return html`<ul>${shown.map(partLine)}</ul>${others.length
     ? html`<details><summary>${t("today.moreParts", { count: others.length })}</summary><ul>${others.map(partLine)}</ul></details>` : nothing}`;
@@ -56,6 +56,7 @@ export function itemLine(shift: Shift, item: Item, action: unknown): TemplateRes
   return html`<li class=${item.is_critical ? "critical" : ""} data-kind=${item.kind}><div>
       <p class="headline">${item.is_critical ? html`<span class="badge critical">${t("today.critical")}</span>` : nothing}
         <a href=${link.startsWith("#/") ? link : `#/chart/${patient.id}`} @click=${selectRecords}><b><bdi>${patientText(item)}</bdi></b>: ${kindText(item)}</a>
+        ${item.order ? html`<bdi>${item.order}</bdi>` : nothing}
         ${item.death ? tag(t(item.death === "deceased" ? "today.deceased" : "today.deathReported"), "warning") : nothing}</p>
       ${partList(item)}<p class="meta">${details(item)}</p></div>
     <div class="row-actions">${action}</div></li>`;

@@ -23,6 +23,7 @@ from consilium.formats.fhir import orders
 from consilium.formats.fhir.patient_details import name_of
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES
 from consilium.formats.fhir.values import parts, text
+from consilium.gateway.bulk.summary.results import is_abnormal
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.inbox import notices, receipts
 from consilium.gateway.inbox.notices import STAY_KINDS
@@ -111,6 +112,12 @@ def answers(entries: Sequence[Entry], follower: Follower) -> bool:
     )
 
 
+def order_name_of(item: Item) -> str:
+    """Return the name of the order that an item answers, or an empty string."""
+    prefix = f"{item.audience} {item.kind} order "
+    return item.name.removeprefix(prefix).rsplit(" ", 2)[0] if item.name.startswith(prefix) else ""
+
+
 def named_orders(reading: Reading, entry: Entry) -> Iterator[RecordLine]:
     """Yield the orders in the chart that a result names by their ledger ids."""
     for link in (link for result in reading.answering(entry) for link in orders.order_links(result.resource)):
@@ -187,6 +194,8 @@ class Delivery:
                 part.digest,
                 part.change == "outdated",
             )
+            # The digest covers only a critical flag.
+            is_news |= not is_repair and is_abnormal(new_part.flag) and not is_abnormal(part.flag)
             # A correction may have been read as a new record before the ledger linked it to its earlier version.
             parts_by_record.setdefault(new_part.record, new_part)
         if (new_parts := tuple(parts_by_record.values())) != item.parts:

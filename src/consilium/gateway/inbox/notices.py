@@ -14,7 +14,7 @@ from consilium.formats import strict
 from consilium.formats.fhir import display, orders
 from consilium.formats.fhir.referrals import RESULT_TYPES
 from consilium.formats.fhir.values import code, codes, parts, text
-from consilium.gateway.bulk.summary.results import value_text
+from consilium.gateway.bulk.summary.results import is_abnormal, value_text, worst_flag
 from consilium.gateway.charts.chart import Entry
 from consilium.ingest.matching.care_events import INPATIENT_CLASSES
 from consilium.ingest.matching.fingerprints import Stage, original_bytes, stage_of
@@ -23,6 +23,7 @@ from consilium.ingest.validation.periods import data_period
 Resource = Mapping[str, Any]
 
 TEXT_CHARS_MAX: Final = 200
+FINDINGS_CHARS_MAX: Final = 4_000
 DIGEST_BYTES: Final = 16
 ANALYSIS_MS_MAX: Final = 90 * DAY_MS
 """A culture or a genetic test is reported weeks after its specimen was taken. A later report only repeats history."""
@@ -44,16 +45,15 @@ def notices_of(entry: Entry, *, is_sensitive: bool) -> dict[Kind, Part]:
 
     def part(title: str, *content: object, value: str = "", end_ms: int = 0) -> Part:
         flag = orders.critical_flag(resource) if entry.type in RESULT_TYPES else ""
-        flags = sorted(code(resource.get("interpretation") or []))
         identity = (entry.author, entry.type, start_ms, flag, *content)
         return Part(
             title[:TEXT_CHARS_MAX] or entry.type,
             entry.record,
             entry.type,
-            value[:TEXT_CHARS_MAX],
+            _shortened(value, resource),
             start_ms,
             end_ms,
-            flag or next(iter(flags), "")[:TEXT_CHARS_MAX],
+            flag or worst_flag(resource)[:TEXT_CHARS_MAX],
             is_critical=bool(flag),
             is_sensitive=is_sensitive,
             change="corrected" if stage_of(resource) is Stage.CORRECTED else "",
@@ -128,10 +128,20 @@ def _title(resource: Resource) -> str:
 def _value(observation: Resource) -> str:
     """Return a result's value and those of its components. A critical component comes first."""
     components = sorted(parts(observation.get("component")), key=lambda part: not orders.critical_flag(part))
-    labelled_values = (
-        display.join([display.concept_text(part.get("code")), value_text(part)], " ") for part in components
-    )
-    return display.join([value_text(observation), *labelled_values])
+    return display.join([value_text(observation), *map(_labelled_value, components)])
+
+
+def _labelled_value(measurement: Resource) -> str:
+    return display.join([display.concept_text(measurement.get("code")), _value(measurement)], " ")
+
+
+def _shortened(value: str, resource: Resource) -> str:
+    """Shorten a value visibly, and put first the abnormal components and contained results that it then lacks."""
+    beginning = value if len(value) <= TEXT_CHARS_MAX else f"{value[: TEXT_CHARS_MAX - 1]}…"
+    members = (*parts(resource.get("component")), *parts(resource.get("contained")))
+    findings = (_labelled_value(member) for member in members if is_abnormal(worst_flag(member)))
+    shown = display.join([*(finding for finding in findings if finding not in beginning), beginning])
+    return shown if len(shown) <= FINDINGS_CHARS_MAX else f"{shown[: FINDINGS_CHARS_MAX - 1]}…"
 
 
 def _attachments(document: Resource) -> list[dict[str, Any]]:

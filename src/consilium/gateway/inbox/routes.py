@@ -20,14 +20,16 @@ from consilium.appkit import deaths
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.task_feed import PendingWork
 from consilium.database import inbox
+from consilium.database.following import due_name
 from consilium.database.inbox import Item, Part
 from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.gateway.inbox import receipts
+from consilium.gateway.inbox.delivery import order_name_of
 from consilium.gateway.inbox.views import ItemView, Named, item_view, position_of_view, work_view
-from consilium.gateway.inbox.visibility import Visibility
+from consilium.gateway.inbox.visibility import Visibility, roles_allow
 from consilium.gateway.rest.addresses import base_of
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.outcomes import HttpError
@@ -101,7 +103,7 @@ class InboxRoutes:
         after = (int(position), bytes.fromhex(last_id)) if query.cursor else None
         rows, scan_end = await self._scan(requester, query, after)
         keys: list[_Key] = [(row.item.position, row.id) for row in rows]
-        views_by_key = dict(zip(keys, await self._views(rows), strict=True))
+        views_by_key = dict(zip(keys, await self._views(requester, rows), strict=True))
         if query.state == "open" and query.owner != "me":
             for view in await self._work(request, requester):
                 key = (position_of_view(view), self._database.lookup("inbox.work", view.id)[: inbox.ID_BYTES])
@@ -131,15 +133,25 @@ class InboxRoutes:
 
     async def _read(self, request: web.Request) -> web.Response:
         requester = await person(request, self._tokens)
-        views = await self._views([await self._require(request, requester)])
+        views = await self._views(requester, [await self._require(request, requester)])
         return private_json_response((await self._disclose(requester, views, "inbox"))[0])
 
     async def _acknowledge(self, request: web.Request) -> web.Response:
         requester = await person(request, self._tokens)
         seen, row = await read_value(request, Seen), await self._require(request, requester)
         request_facts.report(patients=[row.item.patient], records=[part.record for part in row.parts])
+        if not all(
+            roles_allow(requester, part.resource_type, is_sensitive=part.is_sensitive)
+            for part in row.item.parts
+            if part.value or part.flag
+        ):
+            await self._database.run(self._share, [row.item])
+            raise Refused(
+                "gateway.denied",
+                "your roles hide some of these results, so a colleague must acknowledge them",
+            )
         item = await self._database.run(self._close, row.item, seen.version, requester.session.identity)
-        views = await self._views([row._replace(item=item)])
+        views = await self._views(requester, [row._replace(item=item)])
         return private_json_response((await self._disclose(requester, views, "acknowledgement"))[0])
 
     def _close(self, shown: Item, seen_version: int, reader: bytes) -> Item:
@@ -217,14 +229,30 @@ class InboxRoutes:
     async def _work(self, request: web.Request, requester: FhirRequester) -> list[ItemView]:
         return [work_view(*entry) for entry in await self._feeds(requester, base_of(request))]
 
-    async def _views(self, rows: Sequence[_Row]) -> list[ItemView]:
+    async def _views(self, requester: FhirRequester, rows: Sequence[_Row]) -> list[ItemView]:
         def describe() -> list[ItemView]:
             names = {**self._services.names, **dict(self._staff())}
             with self._database.read() as transaction:
                 team_names = {team_id: team.name for team_id, team in inbox.teams(transaction).items()}
             return [item_view(*row, names, team_names.get(row.item.team, "")) for row in rows]
 
-        return await self._database.query(describe) if rows else []
+        def find_orders() -> dict[int, Item]:
+            with self._database.read() as transaction:
+                return {
+                    index: reminder
+                    for index, row in enumerate(rows)
+                    if (name := order_name_of(row.item))
+                    and (reminder := inbox.find(transaction, row.item.patient, due_name(name)))
+                }
+
+        if not rows:
+            return []
+        views = await self._database.query(describe)
+        if orders := await self._database.query(find_orders):
+            visible_parts = await self._visibility.parts_of(requester, list(orders.values()))
+            for index, parts in zip(orders, visible_parts, strict=True):
+                views[index] = msgspec.structs.replace(views[index], order=parts[0].title if parts else "")
+        return views
 
     async def _disclose(
         self, requester: FhirRequester, views: Sequence[ItemView], source: str

@@ -8,6 +8,7 @@ import msgspec
 
 from consilium.appkit.task_feed import PendingWork
 from consilium.database.inbox import Item, Part, position_of
+from consilium.gateway.bulk.summary.results import is_abnormal
 
 
 class PartView(msgspec.Struct, frozen=True):
@@ -50,6 +51,8 @@ class ItemView(msgspec.Struct, frozen=True, kw_only=True):
     application: str = ""
     link: str = ""
     death: str | None = None
+    order: str = ""
+    """The title of the order that the item answers, such as a panel's name."""
 
 
 def item_view(
@@ -77,7 +80,7 @@ def item_view(
                 part.is_critical,
                 part.change,
             )
-            for part in sorted(parts, key=lambda part: (not part.is_critical, not part.change, -part.time_ms))
+            for part in sorted(parts, key=_urgency)
         ],
         is_critical=any(part.is_critical for part in parts),
         is_responsible=item.is_responsible,
@@ -90,6 +93,11 @@ def item_view(
         acknowledged_ms=item.acknowledgement.time_ms if item.acknowledgement else None,
         link=item.link,
     )
+
+
+def _urgency(part: Part) -> tuple[int, ...]:
+    """Sort critical parts first, and then abnormal, changed, unflagged and normal ones."""
+    return not part.is_critical, not is_abnormal(part.flag), not part.change, bool(part.flag), -part.time_ms
 
 
 def work_view(application: str, kind: str, work: PendingWork) -> ItemView:

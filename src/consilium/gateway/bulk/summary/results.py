@@ -119,6 +119,30 @@ def flag_text(observation: Resource) -> str:
     return join(dict.fromkeys([derived_flag, *(name for _, name in flags)]))
 
 
+def worst_flag(observation: Resource) -> str:
+    """Return the most serious flag of a result, its components and the results that it contains.
+
+    A value outside its reference range has `above-range` or `below-range`, unless its sender has judged it.
+    """
+    flags = []
+    for result in (observation, *parts(observation.get("contained"))):
+        for measurement in (result, *parts(result.get("component"))):
+            own_flags = [
+                _flag(concept)[0] or min(code(concept), default="") or concept_text(concept)
+                for concept in select(measurement, "interpretation")
+            ]
+            if _DECISIVE_FLAGS.keys().isdisjoint(own_flags) and (derived_flag := _derived_flag(measurement)):
+                own_flags.insert(0, f"{derived_flag.split()[0]}-range")
+            # One normal component does not make the whole result normal.
+            flags += [flag for flag in own_flags if measurement is observation or is_abnormal(flag)]
+    return min(filter(None, flags), key=_seriousness, default="")
+
+
+def is_abnormal(flag: str) -> bool:
+    """Return whether a flag is present, and is not known to mean a normal result."""
+    return bool(flag) and _seriousness(flag) < _seriousness("N")
+
+
 def reactions(allergy: Resource) -> list[tuple[int, str]]:
     """Return the rank and text of each symptom of an allergy, the worst first."""
     ranked_symptoms = []

@@ -1,0 +1,56 @@
+"""An abnormal result comes first, keeps its value, and needs an acknowledgement of its own."""
+
+import pytest
+
+from consilium.database import following
+from consilium.gateway.inbox.delivery import order_name_of
+from consilium.gateway.inbox.views import item_view
+from tests.unit.gateway.inbox.fixtures import CREATININE, FLAGS, result
+from tests.unit.gateway.inbox.practice import FAMILY_DOCTOR, MOSS, NOW, ORDER, ORDER_NUMBER, Practice
+
+NORMAL_RESULTS = [result(NOW, 140, "N", {"text": f"Normal test {number}"}) for number in range(12)]
+HIGH_CREATININE = result(NOW, 3.9, "H", CREATININE)
+
+
+@pytest.mark.parametrize(
+    ("finding", "flag"),
+    [
+        (HIGH_CREATININE, "H"),
+        (result(NOW, 3.9), ""),
+        (result(NOW, 3.9, referenceRange=[{"high": {"value": 1.2}}]), "above-range"),
+        (result(NOW, 3.9, referenceRange=[{"low": {"value": 12}}]), "below-range"),
+        (result(NOW, 3.9, interpretation=[{"text": "High"}]), "H"),
+        (
+            result(
+                NOW,
+                3.9,
+                interpretation=[{"coding": [{"system": FLAGS, "code": code}]} for code in ("N", "POS")],
+            ),
+            "POS",
+        ),
+        (result(NOW, 1, "N", component=[*NORMAL_RESULTS, HIGH_CREATININE]), "H"),
+        (result(NOW, 3.9, component=NORMAL_RESULTS[:1]), ""),
+        (result(NOW, resourceType="DiagnosticReport", contained=[*NORMAL_RESULTS, HIGH_CREATININE]), "H"),
+    ],
+)
+async def test_a_finding_precedes_the_normal_results_of_its_panel(database, finding, flag):
+    practice = Practice(database)
+    practice.order()
+    await practice.receive(
+        *(resource | {"identifier": ORDER_NUMBER} for resource in (*NORMAL_RESULTS, finding))
+    )
+    (item,) = practice.items(MOSS)
+    first_part = item_view(b"", item, item.parts, {}, "").parts[0]
+    assert "3.9" in first_part.value
+    assert first_part.flag == flag
+    assert order_name_of(item) == ORDER.name
+
+
+@pytest.mark.parametrize(("flag", "kinds"), [("H", ["result"]), ("N", [])])
+async def test_an_acknowledged_result_comes_back_if_it_is_flagged_later(database, flag, kinds):
+    practice = Practice(database)
+    practice.do(following.start, FAMILY_DOCTOR)
+    record_id = await practice.receive(result(NOW, 3.9))
+    practice.acknowledge()
+    await practice.receive(result(NOW, 3.9, flag), replaces=record_id)
+    assert practice.kinds() == kinds
