@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 
 import aiohttp
 import pytest
@@ -18,6 +19,15 @@ NODES = HOSPITAL, CLINIC, _, ISSUER = [f"network/node-{index}" for index in rang
 STRICT_MODE = ("node.strict=true", "gateway.deny_unassigned=true", "node.time_zone=Europe/Berlin")
 TEST_LABORATORY = '\n[[intake.hl7_senders]]\napplication = "SomeSystem"\nprocessing_id = "T"\n'
 """The public laboratory result is marked as a test message."""
+TERMINOLOGY = "http://terminology.hl7.org/CodeSystem"
+OPT_OUT = {
+    "resourceType": "Consent",
+    "status": "active",
+    "scope": {"coding": [{"system": f"{TERMINOLOGY}/consentscope", "code": "patient-privacy"}]},
+    "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
+    "policyRule": {"coding": [{"system": f"{TERMINOLOGY}/v3-ActCode", "code": "OPTOUT"}]},
+    "provision": {"type": "deny"},
+}
 VISIBLE_WITHIN_S = 120
 POLL_S = 0.3
 
@@ -111,6 +121,30 @@ async def send_over_mllp(message, port):
     return reply.decode()
 
 
+async def opt_out(terminal, author, reader, patient_id, delivery):
+    """Check that an EHR's opt-out stops the other hospital's reads, and then revoke it and the earlier permit."""
+    read_elsewhere = partial(reader.values, patient_id, delivery.loinc_code)
+    wallet = f"--node {HOSPITAL} --wallet {HOSPITAL}/patients/{patient_id}"
+    await eventually(partial(author.values, patient_id, delivery.loinc_code))
+    await terminal.consilium(f"consent grant {wallet} --grantee node-1 --until 30d --yes")
+    await eventually(read_elsewhere, lambda values: delivery.value in values)
+
+    denial = {**OPT_OUT, "patient": {"reference": f"Patient/{patient_id}"}}
+    async with author.http.post(f"{author.fhir}/Consent", json=denial) as response:
+        assert response.status in (201, 202), await response.text()
+        location = response.headers["Location"]
+    await eventually(read_elsewhere, lambda values: values == [])
+    assert delivery.value in await author.values(patient_id, delivery.loinc_code)
+
+    # The queue must have finished with the opt-out, or it would apply it again.
+    await eventually(
+        lambda: terminal.consilium(f"records list --node {HOSPITAL} --patient {patient_id}"),
+        lambda records: any(location.endswith(record["record"]) for record in records),
+    )
+    for consent in await terminal.consilium(f"consent list --node {HOSPITAL} --patient {patient_id}"):
+        await terminal.consilium(f"consent revoke {consent['consent']} {wallet}")
+
+
 async def share_and_erase(terminal, author, reader, patient_id, delivery):
     def measurements(doctor):
         return lambda: doctor.values(patient_id, delivery.loinc_code)
@@ -177,4 +211,6 @@ async def test_a_patient_shares_revokes_and_erases_the_records_that_a_hospital_r
         reader = await employ_doctor(terminal, stack, provider, CLINIC, "lee")
         for delivery in deliveries:
             patient_id = await receive(terminal, author, mllp_port, delivery)
+            if delivery is deliveries[0]:
+                await opt_out(terminal, author, reader, patient_id, delivery)
             await share_and_erase(terminal, author, reader, patient_id, delivery)

@@ -5,14 +5,6 @@ from typing import Final
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 
 AREAS: Final = {
-    "Consents, treatment and representatives": {
-        "consent.not_representable": CatalogueEntry(
-            "The FHIR Consent contains an element that the ledger cannot represent. The message names the "
-            "element.",
-            "Have the patient sign a Consent without that element. If a person or policy is only "
-            "unrecognised, map it with `--name` or `--policy` of `consilium consent import`.",
-        ),
-    },
     "A FHIR endpoint": {
         "gateway.bad_request": CatalogueEntry(
             "The FHIR request is malformed or contains an invalid value.",

@@ -5,6 +5,18 @@ from typing import Final
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 
 AREAS: Final = {
+    "Consents, treatment and representatives": {
+        "consent.not_applied": CatalogueEntry(
+            "A patient's choice about sharing was not applied, so other institutions may still read the records.",
+            "Ask the patient to make the change in the portal, or run `consilium consent` with the patient's wallet.",
+        ),
+        "consent.not_representable": CatalogueEntry(
+            "The FHIR Consent contains an element that the ledger cannot represent. The message names the "
+            "element.",
+            "Have the patient sign a Consent without that element. If a person or policy is only "
+            "unrecognised, map it with `--name` or `--policy` of `consilium consent import`.",
+        ),
+    },
     "Importing and recording": {
         "bundle.another_patient": CatalogueEntry(
             "A resource or file belongs to a different patient than the bundle or wallet that it was "

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -39,6 +40,7 @@ from consilium.ingest.classification.letters import LETTER_TYPES, is_letter
 from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
+from consilium.ingest.consent.denials import Denials
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_import
@@ -436,9 +438,12 @@ class Intake:
         run: QueuedRun | None,
     ) -> FileImportResult:
         lacks_basis = False
+        consent_notes: list[str] = []
 
         async def open_and_notify() -> ClassMap | None:
             class_map = await open_account()
+            # A denial precedes the records, so an import that has recorded them has also applied it.
+            consent_notes.extend(await self._apply_denials(file, patient, wallet))
             has_letters = any(entry.resource_type in LETTER_TYPES for entry in file.bundle.entries)
             if (
                 self._classifier.table.screens_letters
@@ -475,7 +480,7 @@ class Intake:
                 run=run,
             )
         )
-        notes = owner.notes
+        notes = (*owner.notes, *consent_notes)
         if wallet is None and run is None:
             notes += self._delivery_notes(patient, changes.payloads, lacks_basis=lacks_basis)
         make_result = partial(
@@ -499,6 +504,17 @@ class Intake:
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
         )
+
+    async def _apply_denials(self, file: ValidatedFile, patient: bytes, wallet: Wallet | None) -> list[str]:
+        """Apply the denials among a file's Consents, and return a warning for each choice that needs review."""
+        is_managed = isinstance(self._accounts, FolderAccounts | ManagedAccounts)
+        denials = Denials(self._session, self._journal.database, wallet if is_managed else None)
+        notes = []
+        for entry in file.bundle.entries:
+            if entry.resource_type == "Consent":
+                resource = await asyncio.to_thread(json.loads, entry.raw)
+                notes += await denials.apply_or_hold(patient, resource, str(file.path))
+        return notes
 
     async def correct(self, patient: bytes) -> int:
         """Apply the version replacements that an interrupted import left pending, and return their number."""

@@ -18,8 +18,8 @@ from consilium.client.rpc import Released
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.contracts.access import consent
 from consilium.contracts.kernel.conditions import Condition
-from consilium.gateway.consent.fhir_import import Known
 from consilium.gateway.consent.intake import take_consent
+from consilium.ingest.consent.fhir_import import Known
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, code_of, empty_network
 from tests.unit.node.conditions_fixtures import imported

@@ -34,7 +34,7 @@ from consilium.contracts.access.consent import Effect, Provision
 from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.contracts.people.identity import IDENTITIES, PRACTITIONER
 from consilium.gateway.consent.description import OTHER_DENIAL, PERSONAL_DENIAL, WITHOUT_END_MS, sentences
-from consilium.gateway.consent.fhir_import import Draft
+from consilium.ingest.consent.fhir_import import Draft
 from consilium.ledger.errors import Refused
 
 ALL: Final = "all"

@@ -33,12 +33,12 @@ from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.formats import strict
-from consilium.gateway.consent.actors import identities_in, reference_of_identity, references_in
 from consilium.gateway.consent.description import sentences
 from consilium.gateway.consent.fhir_export import write_consent
-from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Draft, Known, read_consent
 from consilium.gateway.consent.intake import CONSENT_BYTES_MAX, original_payload
-from consilium.gateway.consent.normalisation import consent_from_json
+from consilium.ingest.consent.actors import identities_in, reference_of_identity, references_in
+from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Draft, Known, read_consent
+from consilium.ingest.consent.normalisation import consent_from_json
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX

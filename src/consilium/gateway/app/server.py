@@ -368,7 +368,9 @@ async def serve(
         smart.routes if smart else (),
         subscriptions.routes,
         audit_log.routes(
-            deciding.routes(token_resolver, stores.proposals, accountings, stores.shared_accountings)
+            deciding.routes(
+                token_resolver, stores.proposals, stores.writer, accountings, stores.shared_accountings
+            )
         ),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
         desks.routes(

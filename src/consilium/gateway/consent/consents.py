@@ -20,15 +20,15 @@ from consilium.client.wallet.classes import CLASS_MAP_VERSION, ClassEntry, Class
 from consilium.contracts.access.consent import CONSENTS, PERMIT, Consent, Provision
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.consent.actors import reference_of_identity
 from consilium.gateway.consent.drafts import Drafts, as_resource
 from consilium.gateway.consent.fhir_export import write_consent
-from consilium.gateway.consent.fhir_import import Draft, Known
-from consilium.gateway.consent.terminology import ConsentRefused
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import (
     require_patient,
 )
+from consilium.ingest.consent.actors import reference_of_identity
+from consilium.ingest.consent.fhir_import import Draft, Known
+from consilium.ingest.consent.terminology import ConsentRefused
 
 PREFIX: Final = "granted-"
 """The id prefix of consents that are on the ledger."""

@@ -14,7 +14,7 @@ from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.contracts.kernel.conditions import CONFIDENTIALITY, Condition
 from consilium.contracts.kernel.purposes import PARENT
-from consilium.gateway.consent.fhir_import import Draft
+from consilium.ingest.consent.fhir_import import Draft
 
 WITHOUT_END_MS: Final = 253_370_764_800_000
 """The start of the year 9999. Later end dates are shown as open-ended."""

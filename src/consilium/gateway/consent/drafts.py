@@ -17,23 +17,20 @@ import sqlalchemy as sa
 
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.session import Session, new_id
-from consilium.client.wallet.classes import CLASS_MAP_VERSION, ClassEntry, ClassMap
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
-from consilium.contracts.kernel.classes import CLASSES
-from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.teams import TEAMS
 from consilium.database import Database
 from consilium.formats import strict
-from consilium.gateway.consent.actors import identities_in, references_in
 from consilium.gateway.consent.description import sentences
-from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Known, read_consent
 from consilium.gateway.consent.intake import CONSENT_BYTES_MAX
-from consilium.gateway.consent.normalisation import consent_from_json
 from consilium.gateway.consent.schema import LIFETIME_MS, PROPOSALS, SCHEMA, save_proposal
-from consilium.gateway.consent.terminology import ConsentRefused
 from consilium.gateway.shared import rows
+from consilium.ingest.consent.actors import identities_in, references_in
+from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Known, placeholder_class_map, read_consent
+from consilium.ingest.consent.normalisation import consent_from_json
+from consilium.ingest.consent.terminology import ConsentRefused
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
@@ -185,20 +182,20 @@ def _to_sign(resource: dict[str, Any], base: str) -> dict[str, Any]:
     """Return the Consent to sign: active, and with references that are independent of this endpoint."""
     if resource.get("status") not in WAITING:
         raise ConsentRefused("Consent.status", f"{resource.get('status')!r}: propose it as `proposed`")
-    relative_resource = _with_relative_references(resource, base.rstrip("/") + "/" if base else "")
+    relative_resource = with_relative_references(resource, base.rstrip("/") + "/" if base else "")
     return {
         **{name: value for name, value in relative_resource.items() if name not in ("id", "meta")},
         "status": "active",
     }
 
 
-def _with_relative_references(value: Any, base: str) -> Any:
+def with_relative_references(value: Any, base: str) -> Any:
     """Rewrite absolute URLs and ledger identifiers as relative references."""
     if isinstance(value, list):
-        return [_with_relative_references(child, base) for child in value]
+        return [with_relative_references(child, base) for child in value]
     if not isinstance(value, dict):
         return value
-    rewritten_object = {name: _with_relative_references(child, base) for name, child in value.items()}
+    rewritten_object = {name: with_relative_references(child, base) for name, child in value.items()}
     reference, identifier = rewritten_object.get("reference"), rewritten_object.get("identifier")
     if isinstance(reference, str):
         rewritten_object["reference"] = reference.removeprefix(base)
@@ -220,7 +217,7 @@ async def _validate(session: Session, resource: dict[str, Any]) -> tuple[bytes, 
     if patient is None:
         raise ConsentRefused("Consent.patient", f"{str(reference)[:100]} is not a patient on the ledger")
     network_settings = await session.state(SETTINGS) or DEFAULTS
-    class_map = _placeholder_class_map(session.chain_id, patient)
+    class_map = placeholder_class_map(session.chain_id, patient)
     context = Known(
         patient=patient,
         class_map=class_map,
@@ -239,8 +236,3 @@ async def _validate(session: Session, resource: dict[str, Any]) -> tuple[bytes, 
         for resource_reference in references_in(resource)
     }
     return patient, (*sentences(draft, class_map, references), *draft.notes)
-
-
-def _placeholder_class_map(chain_id: bytes, patient: bytes) -> ClassMap:
-    entries = tuple(ClassEntry(code.to_bytes(ID_BYTES, "big"), code, bytes(32)) for code in CLASSES)
-    return ClassMap(CLASS_MAP_VERSION, chain_id, patient, entries)

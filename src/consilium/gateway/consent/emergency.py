@@ -17,9 +17,9 @@ from consilium.client.operations.identity import attestation
 from consilium.client.operations.network import credentials
 from consilium.contracts.access.emergency import Reason
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
-from consilium.gateway.consent.actors import identity_in
 from consilium.gateway.core.purpose import PURPOSE_HEADER
 from consilium.gateway.core.requester import FhirRequester
+from consilium.ingest.consent.actors import identity_in
 from consilium.ingest.validation.periods import moment
 from consilium.ledger.errors import Refused
 

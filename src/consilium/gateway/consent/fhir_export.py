@@ -19,8 +19,9 @@ from consilium.contracts.kernel.conditions import (
     Condition,
 )
 from consilium.formats.fhir.builders import coded
-from consilium.gateway.consent.fhir_import import Draft, Known, read_consent
-from consilium.gateway.consent.terminology import (
+from consilium.ingest.classification.table import Table, network_table
+from consilium.ingest.consent.fhir_import import Draft, Known, read_consent
+from consilium.ingest.consent.terminology import (
     ACT_REASON,
     BASE_RULES,
     EVERY_CLASS,
@@ -34,7 +35,6 @@ from consilium.gateway.consent.terminology import (
     TRANSFERABLE,
     ConsentRefused,
 )
-from consilium.ingest.classification.table import Table, network_table
 
 CATEGORY: Final = coded("http://loinc.org", "59284-0")
 PATH: Final = "Consent.provision"

@@ -17,8 +17,8 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.people.attestation import Attestation
-from consilium.gateway.consent.fhir_import import Draft, Known, read_consent
-from consilium.gateway.consent.normalisation import consent_from_json
+from consilium.ingest.consent.fhir_import import Draft, Known, read_consent
+from consilium.ingest.consent.normalisation import consent_from_json
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ledger.errors import Refused
 

@@ -1,6 +1,6 @@
 """HTTP routes for consents, accountings of disclosures and break-glass.
 
-    POST   Consent                           propose a consent for the patient to sign
+    POST   Consent                           propose a consent for the patient to sign, or apply an active denial
     GET    Consent?patient=…                 consents that apply to you, and proposals
     GET    Consent/proposed-…/$to-sign       the file for `consilium consent import`
     GET    AuditEvent?patient=…              who requested and who received the patient's records
@@ -13,11 +13,12 @@ Consents and AuditEvents are presented to `search` as charts.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import hdrs, web
 
 from consilium.contracts.access.accounting import Line
+from consilium.formats.fhir.values import parts
 from consilium.gateway.charts.chart import Charts, Entry
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.consent import accounting, consents, drafts, emergency
@@ -36,11 +37,14 @@ from consilium.gateway.rest.addresses import ROOT, base_of, patient_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.bundles import declare_entry
 from consilium.gateway.rest.parameters import read_parameters, require_known
-from consilium.gateway.rest.responses import JSON, attachment, body_of, fhir_response, read_resource
+from consilium.gateway.rest.responses import JSON, attachment, body_of, encode, fhir_response, read_resource
 from consilium.gateway.search import routes as searching
+from consilium.gateway.writes.requests import Writer, WriteRequest
+from consilium.ingest.consent.choices import is_denial
 from consilium.ledger.errors import Refused
 
 _OPERATION: Final = "urn:consilium:operation:"
+_RESTRICTED: Final = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
 _NO_HISTORY: Final = "Vread and history cover only the resources that were imported into patients' charts."
 
 SERVED: Final = DeclaredCapabilities(
@@ -51,7 +55,10 @@ SERVED: Final = DeclaredCapabilities(
         "Patient": {"break-the-glass": f"{_OPERATION}break-the-glass"},
     },
     details={
-        "Consent": {"documentation": f"Create and delete apply only to proposals. {_NO_HISTORY}"},
+        "Consent": {
+            "documentation": "Create makes a proposal or applies an active denial. "
+            f"Delete removes a proposal. {_NO_HISTORY}"
+        },
         "AuditEvent": {"documentation": _NO_HISTORY},
     },
 )
@@ -60,6 +67,7 @@ SERVED: Final = DeclaredCapabilities(
 def routes(
     tokens: TokenResolver,
     proposals: Drafts,
+    writer: Writer,
     accountings: AccountingCache,
     shared_accountings: Charts | None = None,
 ) -> list[web.RouteDef]:
@@ -68,7 +76,7 @@ def routes(
     `shared_accountings` wraps `accountings`, if several gateways share them.
     """
     shared_accountings = shared_accountings or accountings
-    handlers = _ConsentHandlers(tokens, proposals, accountings, shared_accountings)
+    handlers = _ConsentHandlers(tokens, proposals, writer, accountings, shared_accountings)
     proposed_id, granted_id = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
     event_path = ROOT + "/AuditEvent/{id:[0-9a-f]{64}}"
     return [
@@ -91,11 +99,13 @@ class _ConsentHandlers:
         self,
         tokens: TokenResolver,
         proposals: Drafts,
+        writer: Writer,
         accountings: AccountingCache,
         shared_accountings: Charts,
     ) -> None:
         self._tokens = tokens
         self._drafts = proposals
+        self._writer = writer
         self._accountings = accountings
         self._shared_accountings = shared_accountings
 
@@ -103,7 +113,9 @@ class _ConsentHandlers:
 
     async def propose(self, request: web.Request) -> web.StreamResponse:
         requester = await self._authenticate(request, "c", "Consent")
-        await read_resource(request)
+        resource = await read_resource(request)
+        if isinstance(resource, dict) and is_denial(resource):
+            return await self._deny(request, requester, resource)
         proposal = await self._drafts.propose(requester.session, await body_of(request), base_of(request))
         if not covers_patient(requester, proposal.patient):
             await self._drafts.withdraw(proposal.id)
@@ -112,6 +124,22 @@ class _ConsentHandlers:
         return await fhir_response(
             request, drafts.as_resource(proposal), status=201, headers={hdrs.LOCATION: location}
         )
+
+    async def _deny(
+        self, request: web.Request, requester: FhirRequester, resource: dict[str, Any]
+    ) -> web.StreamResponse:
+        """Write an active denial to the chart, which applies it."""
+        base = base_of(request)
+        resource = drafts.with_relative_references(resource, f"{base}/")
+        if any(provision.keys() - {"type", "period"} for provision in parts(resource.get("provision"))):
+            # The remaining readers must not learn whom or what the patient has excluded.
+            meta = next(iter(parts(resource.get("meta"))), {})
+            resource["meta"] = {**meta, "security": [*parts(meta.get("security")), _RESTRICTED]}
+        write_request = WriteRequest("POST", "Consent", raw=encode(resource), value=resource)
+        (result,) = await self._writer.write(requester, [write_request], base)
+        resource["id"] = result.entry and result.entry.id
+        headers = {hdrs.LOCATION: f"{base}/Consent/{resource['id']}"}
+        return await fhir_response(request, resource, status=result.status, headers=headers)
 
     async def read_proposal(self, request: web.Request) -> web.StreamResponse:
         return await fhir_response(request, drafts.as_resource(await self._proposal(request, "r")))

@@ -131,6 +131,14 @@ def _warnings(finding: Finding) -> list[_Error]:
     hl7_code, default_location, text = _WARNINGS.get(
         finding.kind, (207, "MSH", "The message is held for review.")
     )
+    if finding.code == "consent.not_applied" or any(
+        detail.location.startswith(("CON", "ARV"))
+        for detail in finding.details
+        if finding.kind == items.PARTLY_CONVERTED
+    ):
+        text = (
+            "The message was recorded, but its choice about sharing was not applied and is held for review."
+        )
     has_locations = finding.kind == items.PARTLY_CONVERTED
     locations = [
         detail.location for detail in finding.details if has_locations and _LOCATION.search(detail.location)

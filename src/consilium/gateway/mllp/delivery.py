@@ -15,6 +15,7 @@ from consilium.gateway.mllp.findings import MessageFindings
 from consilium.gateway.mllp.header import Header
 from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds
+from consilium.ingest.consent import denials
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import find_accounts
 from consilium.ingest.matching.patient_matching import OperatorChoice
@@ -119,7 +120,7 @@ class MessageDelivery:
                     continue
                 part_findings = MessageFindings(part_key, replace(message, raw=part.original(message)), part)
                 try:
-                    delivery_result.batches += await self._enqueue(part_key, part_effects, replay)
+                    batches = await self._enqueue(part_key, part_effects, replay)
                 except Refused as refusal:
                     # One patient's rejection must not cost the other patients of the message their records.
                     is_final = len(parts) > 1 and not is_retryable(refusal)
@@ -128,6 +129,8 @@ class MessageDelivery:
                     if refusal.code != "erasure.erased":
                         delivery_result.findings.append(part_findings.rejected(refusal))
                 else:
+                    delivery_result.batches += batches
+                    delivery_result.findings += await self._unmanaged_opt_outs(part_effects, batches)
                     unconverted = await compute(part.unconverted, size_bytes)
                     delivery_result.findings += part_findings.partly_converted(
                         [content for content in unconverted if content.is_clinical]
@@ -135,6 +138,19 @@ class MessageDelivery:
         delivery_result.claims += merge_assertions(parsed, "")
         delivery_result.findings += message_findings.merges(delivery_result.claims)
         return delivery_result
+
+    async def _unmanaged_opt_outs(
+        self, effects: MessageEffects, batches: Sequence[AcceptedBatch]
+    ) -> list[Finding]:
+        """Return the finding for an opt-out that the queue cannot apply, so that the acknowledgement warns of it."""
+        return [
+            denials.not_applied(patient, json.loads(change.resource), SOURCE, denials.NOT_MANAGED)
+            for change in effects.changes
+            if change.resource and change.reference.startswith("Consent/")
+            for batch in batches
+            for patient in batch.patients
+            if await asyncio.to_thread(denials.managed_wallet, self._active_records.database, patient) is None
+        ]
 
     async def _only_renumbers(self, part: ParsedMessage, effects: MessageEffects) -> bool:
         """Return whether a message only gives a known patient a new number, which must not get a second account.

@@ -16,6 +16,7 @@ from consilium.database.staff_merges import Decision, Merge, MergedPatient
 from consilium.gateway.audit.events import REVIEW, Activity
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.review.actions import Reviewer
+from consilium.ingest.consent.denials import Denials
 from consilium.ingest.matching import merged_numbers
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import MERGE_UNDONE, NO_ORIGINAL, Detail, Finding
@@ -65,7 +66,13 @@ class MergeService:
                         raise Refused("merge.conflict", f"{account.hex()} is not this institution's patient")
                 return staff_merges.merge_accounts(transaction, survivor, retired, self._decision(reason))
 
-        return await self._audited("made", await self._database.run(store))
+        merge = await self._audited("made", await self._database.run(store))
+        try:
+            await Denials(self._institution, self._database).review_merge(survivor)
+        except Refused as refusal:
+            if not is_node_error(refusal):  # Staff can merge while their node is down.
+                raise
+        return merge
 
     async def merge_numbers(
         self, account: bytes, identifiers: Sequence[Mapping[str, Any]], reason: str

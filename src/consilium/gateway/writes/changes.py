@@ -23,6 +23,7 @@ from consilium.gateway.gate.token_limits import may_read
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.shared.locks import LOCK_TIMEOUT_S
+from consilium.gateway.writes import opt_outs
 from consilium.gateway.writes.errors import CONFLICT, INVALID, as_http_error
 from consilium.gateway.writes.misfiled import misfiled_names
 from consilium.gateway.writes.pending_writes import CurrentVersion
@@ -98,6 +99,16 @@ class ResourceWriter:
         self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
     ) -> list[WriteResult]:
         """Carry out all requests or none, and return their results. Raises Refused with an HTTP status."""
+        results = await self._write(requester, requests, base)
+        database, queue = self._pending_writes.store.database, self._pending_writes.queue
+        return [
+            await opt_outs.confirmed(requester, database, queue, request.value, result)
+            for request, result in zip(requests, results, strict=True)
+        ]
+
+    async def _write(
+        self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
+    ) -> list[WriteResult]:
         for request in requests:
             with located_at(request):
                 require_well_formed(requester, request)
@@ -164,6 +175,7 @@ class ResourceWriter:
         require_own_content(steps)
         if isinstance(requester.scopes, RoleScopes):
             await asyncio.to_thread(require_categories, requester.access, steps, self._table)
+        await opt_outs.require_applicable(requester, self._pending_writes.store.database, steps)
 
     @asynccontextmanager
     async def _lock_patients(self, patients: Collection[bytes]) -> AsyncIterator[None]:

@@ -151,7 +151,7 @@ async def hospital(database, monkeypatch):
     monkeypatch.setattr(trail, "STORE_WAIT_S", 60)
     audit = feed.AuditFeed(database, None, HOSPITAL, has_log=True)
     handler = routes.AuditLogRoutes(database, Tokens(), Cursors(bytes(32)), [OFFICER.hex()], 1)
-    own = handler.routes(consent_routes.routes(Tokens(), Drafts(database), AccountingCache()))
+    own = handler.routes(consent_routes.routes(Tokens(), Drafts(database), None, AccountingCache()))
     served = routes_of(Tokens(), FakeCharts(a_chart(), a_chart(patient=BEN)), None, own)
     async with TestClient(TestServer(application(served, base=BASE, audit=audit.middleware))) as client:
 

@@ -23,8 +23,8 @@ from consilium.contracts.kernel.classes import (
     GENERAL,
 )
 from consilium.contracts.kernel.conditions import Conditions
-from consilium.gateway.consent.fhir_import import Draft, Known
 from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.consent.fhir_import import Draft, Known
 from consilium.ingest.payloads import header_of
 from consilium.ingest.validation.bundle import Entry
 

@@ -12,7 +12,7 @@ from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.purposes import PURPOSES
 from consilium.gateway.consent.description import purpose_words, sentences
 from consilium.gateway.consent.fhir_export import write_consent
-from consilium.gateway.consent.fhir_import import ConsentRefused, Draft, read_consent
+from consilium.ingest.consent.fhir_import import ConsentRefused, Draft, read_consent
 from consilium.ledger.codec import UINT_MAX
 from tests.support.tables import for_each
 from tests.unit.gateway.consent.ihe_pcf import KNOWN, MAP, MOTHER, NOW_MS, PATIENT

@@ -19,7 +19,7 @@ from consilium.contracts.kernel.classes import (
 )
 from consilium.formats.fhir.definitions import resource_types
 from consilium.gateway.consent.fhir_export import write_consent
-from consilium.gateway.consent.fhir_import import ConsentRefused, Draft, Known, read_consent
+from consilium.ingest.consent.fhir_import import ConsentRefused, Draft, Known, read_consent
 from consilium.ledger.codec import UINT_MAX
 from tests.unit.gateway.consent import ihe_pcf
 from tests.unit.gateway.consent.fhir_import_fixtures import V3, coding, consent, purpose, recipient

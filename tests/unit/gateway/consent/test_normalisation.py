@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.gateway.consent.fhir_import import ConsentRefused
 from consilium.gateway.consent.intake import original_payload, read_original
-from consilium.gateway.consent.normalisation import consent_from_json
+from consilium.ingest.consent.fhir_import import ConsentRefused
+from consilium.ingest.consent.normalisation import consent_from_json
 from tests.unit.gateway.consent.fhir_import_fixtures import coding, consent, recipient
 from tests.unit.gateway.consent.ihe_pcf import KNOWN, NOW_MS
 

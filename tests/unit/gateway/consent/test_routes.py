@@ -50,7 +50,7 @@ async def endpoint(database) -> AsyncIterator[Endpoint]:
         made = Endpoint(
             care, None, {"dora": FhirRequester(on_shift), "petra": FhirRequester(care.patient)}, dora, sam
         )  # type: ignore[arg-type]
-        app = application(routes(made, Drafts(database), made.accountings))
+        app = application(routes(made, Drafts(database), None, made.accountings))
         async with TestClient(TestServer(app)) as made.http:
             yield made
 

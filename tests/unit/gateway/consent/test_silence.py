@@ -65,7 +65,7 @@ async def test_hidden_records_do_not_change_any_byte_of_a_response(database, pur
         async def health() -> dict[str, Any]:
             return {"healthy": True}
 
-        deciding = routes(dora, Drafts(database), AccountingCache())
+        deciding = routes(dora, Drafts(database), None, AccountingCache())
         app = application(routes_of(dora, charts, health, deciding), base="https://clinic.example/fhir")
         async with TestClient(TestServer(app)) as http:
             for path in ASKED:

@@ -20,6 +20,9 @@ from consilium.contracts.records.records import RECORDS
 from consilium.database import Database, open_database
 from consilium.gateway.charts import records
 from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.consent import routes as consent_routes
+from consilium.gateway.consent.accounting import AccountingCache
+from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.smart import scopes
@@ -163,7 +166,12 @@ async def desk_at(
     )
     ids = SenderIds(writes)
     writer = ResourceWriter(ids, TargetFinder(ids, IntakeJournal(database), (), Gate()), is_shared=True)
+
+    def all_routes(askers, _):
+        create_consent, *_ = consent_routes.routes(askers, Drafts(database), writer, AccountingCache())
+        return [create_consent, *routes.routes(askers, ids, writer)]
+
     with mock.patch.object(records, "_read_own", read_as_author):
-        async with served(charts, lambda askers, _: routes.routes(askers, ids, writer), ids) as endpoint:
+        async with served(charts, all_routes, ids) as endpoint:
             endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
             yield Desk(endpoint, road, patient.hex(), care, writes)

@@ -33,5 +33,7 @@ class Outage:
                 self._attempted.clear()
                 await self._attempted.wait()
 
-    def end(self):
+    def end(self, *, has_expired=False):
+        if has_expired:
+            self._waiting.clear()
         self._is_over = True

@@ -42,6 +42,7 @@ Naming = Callable[[Json, ResourceKey], tuple[Json, str]]
 
 _PATIENT_ELEMENTS: Final = {
     "AllergyIntolerance": "patient",
+    "Consent": "patient",
     "Immunization": "patient",
     "Appointment": "",
     "Medication": "",

@@ -6,7 +6,14 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from consilium.ingest.readers.hl7v2 import confidentiality, identity, message_types, status_changes, updates
+from consilium.ingest.readers.hl7v2 import (
+    confidentiality,
+    identity,
+    message_types,
+    opt_outs,
+    status_changes,
+    updates,
+)
 from consilium.ingest.readers.hl7v2.drafts import Draft
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
@@ -61,6 +68,7 @@ class Conversion:
         message = self._message
         if not message.is_converted:
             return
+        yield from opt_outs.drafts(message)
         if message.kind == "ADT":
             yield from self._visit(self._current_segments("PV1", is_latest))
         order_groups = groups.orders(

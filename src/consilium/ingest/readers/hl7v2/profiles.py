@@ -24,6 +24,8 @@ class SenderProfile:
         charset: The Python codec that overrides MSH-18, or an empty string.
         reads_both_acknowledgements: Whether the sender reads an AA that follows a CA.
         holds_unsupported_types: Whether the MLLP listener accepts a message of an unsupported type.
+        opt_out_when: The field values that withdraw sharing, such as `PD1-12=Y`.
+        sharing_consent_type: The sender's own code in CON-2 for a consent to sharing, or an empty string.
     """
 
     time_zone: ZoneInfo | None = None
@@ -33,6 +35,8 @@ class SenderProfile:
     charset: str = ""
     reads_both_acknowledgements: bool = False
     holds_unsupported_types: bool = False
+    opt_out_when: tuple[str, ...] = ()
+    sharing_consent_type: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +73,8 @@ class SenderProfiles:
             _first([profile.charset for profile in matching_profiles]),
             _first([sender.acknowledgements for sender in matching_profiles]) == "both",
             _first([sender.unsupported_types for sender in matching_profiles]) == "hold",
+            next((tuple(sender.opt_out_when) for sender in matching_profiles if sender.opt_out_when), ()),
+            _first([sender.sharing_consent_type for sender in matching_profiles]),
         )
 
 

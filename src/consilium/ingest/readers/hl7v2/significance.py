@@ -100,7 +100,7 @@ _MEANINGS: Final = {
 """The name of a field, or of a whole segment (0), and the values that mislead without it."""
 _TIMING_FIELDS: Final = frozenset({("RXE", 1), ("ORC", 7), ("OBR", 27), ("TQ1", 3)})
 """The fields in which every component is clinical. Elsewhere, an unused component is a detail of a code or name."""
-_HIGH_HARM: Final = ("AL1", "IA", "RX", "TQ", "ORC", "OBX", "OBR", "PDA", "PID")
+_HIGH_HARM: Final = ("AL1", "IA", "RX", "TQ", "ORC", "OBX", "OBR", "PDA", "PID", "CON", "ARV")
 _LOW_HARM: Final = ("SCH", "AI", "PV1", "RF1", "RQD")
 TOPICS: Final = {
     **dict.fromkeys(("AL1", "IAM"), "Allergy"),
@@ -152,7 +152,7 @@ def meaning(segment: Segment, field: int) -> tuple[str, Aspect]:
 
 
 def harm(segment: Segment) -> Harm:
-    """Return the rank of a segment's content. Allergies, medications, orders, results and deaths come first."""
+    """Return a segment's rank. Allergies, medications, orders, results, deaths and opt-outs come first."""
     if segment.name.startswith(_HIGH_HARM):
         return Harm.HIGH
     return Harm.LOW if segment.name.startswith(_LOW_HARM) else Harm.MEDIUM

@@ -16,7 +16,7 @@ from consilium.client.rpc.private_data_calls import TRIES_MAX
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.people.guests import GUESTS, share_link_id
-from consilium.gateway.consent.actors import reference_of_identity
+from consilium.ingest.consent.actors import reference_of_identity
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, note
 from tests.unit.contracts.care import QUARTER_DAY
 

@@ -17,7 +17,8 @@ from consilium.formats.fhir.code_systems import plain_system
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.strict_json import read_json
 from consilium.formats.input_limits import DEPTH_MAX
-from consilium.gateway.consent.terminology import (
+from consilium.ingest.classification.table import Table
+from consilium.ingest.consent.terminology import (
     ACT_REASON,
     BASE_RULES,
     CONSENT_ACTION,
@@ -28,7 +29,6 @@ from consilium.gateway.consent.terminology import (
     SCOPE,
     ConsentRefused,
 )
-from consilium.ingest.classification.table import Table
 from consilium.ledger.errors import Refused
 
 VALUES_MAX: Final = 65_536

@@ -20,7 +20,7 @@ from datetime import UTC, tzinfo
 from typing import Any, Final, NamedTuple
 
 from consilium.client.crypto.envelope import reference_tag
-from consilium.client.wallet.classes import ClassMap
+from consilium.client.wallet.classes import CLASS_MAP_VERSION, ClassEntry, ClassMap
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.access.consent import (
     ACTORS_PER_CONSENT_MAX,
@@ -30,7 +30,7 @@ from consilium.contracts.access.consent import (
     Provision,
     actors_of,
 )
-from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.kernel.classes import CLASSES, GENERAL
 from consilium.contracts.kernel.conditions import (
     CONFIDENTIALITY,
     NAMES_MAX,
@@ -38,10 +38,13 @@ from consilium.contracts.kernel.conditions import (
     REFERENCES_MAX,
     Condition,
 )
+from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import PURPOSES, covers
 from consilium.formats.fhir.definitions import resource_types
-from consilium.gateway.consent.normalisation import normalise_consent
-from consilium.gateway.consent.terminology import (
+from consilium.ingest.classification.links import plain_reference
+from consilium.ingest.classification.table import CODE_OF, Table, network_table
+from consilium.ingest.consent.normalisation import normalise_consent
+from consilium.ingest.consent.terminology import (
     ACT_REASON,
     BASE_RULES,
     CONSENT_ACTION,
@@ -58,8 +61,6 @@ from consilium.gateway.consent.terminology import (
     TRANSFERABLE,
     ConsentRefused as ConsentRefused,
 )
-from consilium.ingest.classification.links import plain_reference
-from consilium.ingest.classification.table import CODE_OF, Table, network_table
 from consilium.ingest.validation.periods import Interval, interval
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.codec import UINT_MAX
@@ -201,6 +202,12 @@ def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: 
         if extension["url"] == TRANSFERABLE
     ]
     return draft._replace(transferable=extensions == [True])
+
+
+def placeholder_class_map(chain_id: bytes, patient: bytes) -> ClassMap:
+    """Return a category map with which a Consent can be validated without the patient's wallet."""
+    entries = tuple(ClassEntry(code.to_bytes(ID_BYTES, "big"), code, bytes(32)) for code in CLASSES)
+    return ClassMap(CLASS_MAP_VERSION, chain_id, patient, entries)
 
 
 def _scope(resource: Mapping[str, Any], context: Known) -> str:

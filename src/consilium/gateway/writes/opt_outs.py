@@ -1,0 +1,76 @@
+"""Make the answer to a written denial true: it is in force (201), it is queued (202), or it is refused (422)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from consilium.contracts.records.records import PATIENTS
+from consilium.database import Database
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.role_limits import RoleScopes
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
+from consilium.gateway.writes.errors import INVALID
+from consilium.gateway.writes.requests import WriteResult
+from consilium.gateway.writes.steps import Step
+from consilium.ingest.consent.choices import is_denial
+from consilium.ingest.consent.denials import NOT_APPLIED, Denials, is_outage
+from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
+from consilium.ledger.errors import Refused
+
+LEDGER_WAIT_S: Final = 10.0
+
+
+async def require_applicable(requester: FhirRequester, database: Database, steps: Sequence[Step]) -> None:
+    """Raise Refused `consent.not_applied` if a write has a denial that would have no effect."""
+    token = requester.scopes.token if isinstance(requester.scopes, RoleScopes) else requester.scopes
+    for step in steps:
+        if is_denial(resource := step.request.value or step.value):
+            # Every app gets `Consent.c` by default, which only lets it propose.
+            if not (requester.is_service or token.may("d", "Consent") or token.may("c", "Patient")):
+                raise HttpError(NOT_APPLIED, "an app needs the scope Consent.cd to apply a denial", INVALID)
+            await _completes(Denials(requester.session, database).check(step.patient, resource))
+
+
+async def confirmed(
+    requester: FhirRequester,
+    database: Database,
+    queue: IngestionQueue,
+    resource: Mapping[str, Any],
+    result: WriteResult,
+) -> WriteResult:
+    """Apply a stored denial ahead of the queue, which may be long and ignores a repeated request."""
+    if not is_denial(resource):
+        return result
+    if result.entry is None:
+        raise HttpError(NOT_APPLIED, "the Consent names no patient", INVALID)
+    patient, record = result.entry.patient, await queue.find(result.entry.record)
+    is_queued = record is not None and record.batch.status is QueuedBatchStatus.PENDING
+
+    async def apply() -> None:
+        if record is not None and await requester.session.state(PATIENTS, patient) is None:
+            await queue.settled(record.batch.key)
+        await Denials(requester.session, database).apply(patient, resource)
+
+    if await _completes(apply()):
+        return result
+    if not is_queued:
+        raise HttpError(
+            NOT_APPLIED, "the ledger is unavailable", ErrorStatus(503, "transient"), remedy="Send it again."
+        )
+    return replace(result, status=202)
+
+
+async def _completes(work: Awaitable[None]) -> bool:
+    """Return False if an outage prevents the work. Any other error is raised with the status 422."""
+    try:
+        await asyncio.wait_for(work, LEDGER_WAIT_S)
+    except TimeoutError:
+        return False
+    except Refused as refusal:
+        if not is_outage(refusal):
+            raise HttpError(NOT_APPLIED, refusal.detail or refusal.entry.cause, INVALID) from None
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""Read FHIR Consents, and apply the denials that an institution's own systems send."""
