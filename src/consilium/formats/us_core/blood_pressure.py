@@ -7,6 +7,7 @@ components. A half whose partner is missing or uncertain stays an Observation of
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from copy import deepcopy
 from typing import Any, Final, TypeVar
 
 from consilium.formats.fhir import values
@@ -25,6 +26,7 @@ HALVES: Final = (SYSTOLIC, DIASTOLIC)
 CODES: Final = codes_of(SYSTOLIC) | codes_of(DIASTOLIC)
 """Every code that a half may have."""
 
+_JOINED_CODE: Final = coded(LOINC, PANEL) | {"text": "Blood pressure"}
 _POSTURES: Final = {
     **dict.fromkeys(("8459-0", "8453-3"), "sitting"),
     **dict.fromkeys(("8460-8", "8454-1"), "standing"),
@@ -85,9 +87,19 @@ def panel(systolic: Json, diastolic: Json) -> Json:
         **_joined_lists([systolic, diastolic]),
         "status": max(systolic["status"], diastolic["status"], key=_STATUSES.index),
         "category": [coded(CATEGORIES, "vital-signs")],
-        "code": coded(LOINC, PANEL) | {"text": "Blood pressure"},
+        "code": deepcopy(_JOINED_CODE),
         "component": components,
     }
+
+
+def split(observation: Mapping[str, Any]) -> dict[str, Json]:
+    """Return the halves that `panel` joined, by their codes. A panel that its sender coded has none."""
+    if observation.get("code") != _JOINED_CODE:
+        return {}
+    fields = {
+        name: value for name, value in _shared(dict(observation)).items() if name not in ("component", "text")
+    }
+    return {code: fields | component for code, component in components_of(observation).items()}
 
 
 def with_half(stored_panel: Json, code: str, half: Json | None) -> Json:

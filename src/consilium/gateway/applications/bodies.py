@@ -35,7 +35,7 @@ async def parse(
     if isinstance(route, FhirOperation):
         body, decoded_body = await _resource(request, route)
         if route.query_names is not None:
-            require_known(request, query, route.query_names)
+            require_known(request, query.keys() - {"_count"}, route.query_names)
             _require_no_values(request, route, decoded_body or {})
     else:
         parameters = None if route.query is None else _parameters(query, route.query)

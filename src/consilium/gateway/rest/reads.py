@@ -24,6 +24,7 @@ from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import link_warnings
 from consilium.gateway.charts.merged import joined, with_merged
+from consilium.gateway.charts.pressures import halves_of, panel_id
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PREFIX, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
@@ -244,6 +245,15 @@ class _Reader:
             if versions := chart.versions(resource_type, resource_id):
                 request_facts.report(patients=[chart.patient])
                 return versions
+        if resource_type == "Observation" and (source_id := panel_id(resource_id)) != resource_id:
+            for chart in await self._candidate_charts(requester, resource_type, source_id):
+                panels = (
+                    chart.versions(resource_type, source_id) if chart.find(resource_type, source_id) else []
+                )
+                halves = [half for panel in panels for half in halves_of(panel) if half.id == resource_id]
+                if halves and halves[0].version == panels[0].version:
+                    request_facts.report(patients=[chart.patient])
+                    return halves
         raise self._absence_error(requester, resource_type, resource_id)
 
     def _absence_error(self, requester: FhirRequester, resource_type: str, resource_id: str) -> Refused:

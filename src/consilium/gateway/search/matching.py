@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.pressures import halves_of, panel_id
 from consilium.gateway.search.index import TypeIndex, index_of
 from consilium.gateway.search.query import Chained, Comparison, Criterion, Missing, ReverseChain
 from consilium.gateway.search.references import ADDRESS
@@ -31,6 +32,37 @@ def matching_positions(chart: OpenChart, index: TypeIndex, criteria: Sequence[Cr
     for criterion in unindexed_criteria:
         positions = _filter_positions(chart, index, criterion, positions)
     return positions
+
+
+def matching_halves(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> list[Entry]:
+    """Return the systolic and diastolic values that a search by code or id finds, unless it finds their panel."""
+    if index.type != "Observation" or not any(
+        isinstance(criterion, Comparison)
+        and not criterion.negated
+        and criterion.parameter.name in ("_id", "code", "code-value-quantity", "combo-code")
+        for criterion in criteria
+    ):
+        return []
+    half_index = index.cached(
+        "halves",
+        lambda: TypeIndex(index.type, [half for entry in index.entries for half in halves_of(entry)]),
+    )
+    if not (
+        halves := [
+            half_index.entries[position] for position in matching_positions(chart, half_index, criteria)
+        ]
+    ):
+        return []
+    found_ids = {index.entries[position].id for position in matching_positions(chart, index, criteria)}
+    return [half for half in halves if panel_id(half.id) not in found_ids]
+
+
+def selected_positions(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
+    """Return the matching positions, and those of the blood pressure panels in which one value matches."""
+    positions = matching_positions(chart, index, criteria)
+    if not (panel_ids := {panel_id(half.id) for half in matching_halves(chart, index, criteria)}):
+        return positions
+    return [*positions, *(position for position, entry in enumerate(index.entries) if entry.id in panel_ids)]
 
 
 def _look_up_positions(index: TypeIndex, criterion: Comparison) -> frozenset[int]:
@@ -63,7 +95,7 @@ def _filter_positions(
                 related_index = index_of(chart, target_type)
                 target_keys.update(
                     (target_type, related_index.entries[position].id)
-                    for position in matching_positions(chart, related_index, [target_criterion])
+                    for position in selected_positions(chart, related_index, [target_criterion])
                 )
             values = index.values(parameter)
             return [
@@ -77,7 +109,7 @@ def _filter_positions(
             source_references = related_index.values(parameter)
             keys = {
                 key
-                for position in matching_positions(chart, related_index, [source_criterion])
+                for position in selected_positions(chart, related_index, [source_criterion])
                 for key in source_references[position]
             }
             return [position for position in positions if (index.type, index.entries[position].id) in keys]

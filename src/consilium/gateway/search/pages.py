@@ -9,12 +9,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.pressures import panel_id
 from consilium.gateway.charts.provenance import Provenances
 from consilium.gateway.search import derived
 from consilium.gateway.search.cursors import Place
 from consilium.gateway.search.includes import included
 from consilium.gateway.search.index import TypeIndex, index_of
-from consilium.gateway.search.matching import matching_positions
+from consilium.gateway.search.matching import matching_halves, matching_positions
 from consilium.gateway.search.query import Query
 from consilium.gateway.search.sorting import in_order
 
@@ -37,22 +38,29 @@ def search(
     after: Place | None = None,
     may_read: Callable[[str], bool] = lambda _: True,
     provenances: Provenances | None = None,
+    covers: Callable[[Entry], bool] = lambda _: True,
 ) -> Page:
     """Return the page after position `after`, or the first page. Includes are limited to types that `may_read` allows.
 
     With `provenances`, the search also finds derived Provenances and member institutions. The first search indexes a
     chart, so run this off the event loop. Raises Refused `search.over_limit`.
+
+    `covers` applies granular scopes to the Observations that are derived from blood pressure panels.
     """
     if provenances is not None:
         charts = derived.for_matching(charts, query, provenances)
     indexes = [index_of(chart, query.type) for chart in charts]
     positions: list[int] = []  # Use plain integers: 10,000 small objects would trigger garbage collection.
     chart_offset = 0
+    halves: list[Entry] = []
     for chart, index in zip(charts, indexes, strict=True):
         positions += [
             chart_offset + position for position in matching_positions(chart, index, query.criteria)
         ]
         chart_offset += len(index.entries)
+        halves += filter(covers, matching_halves(chart, index, query.criteria))
+    indexes.append(TypeIndex(query.type, halves))
+    positions += range(chart_offset, chart_offset + len(halves))
     if query.summary == "count":
         return Page(query, (), (), len(positions))
     sorted_positions = in_order(indexes, positions, query.sort)
@@ -107,4 +115,10 @@ def _resume_offset(
 
 
 def _matches_in_chart(chart: OpenChart, matches: Sequence[Entry]) -> list[Entry]:
-    return [entry for entry in matches if chart.find(entry.type, entry.id) is entry]
+    """Return the matches that belong to a chart, with each derived pressure replaced by its panel."""
+    return [
+        stored_entry
+        for entry in matches
+        if (stored_entry := chart.find(entry.type, entry.id) or chart.find(entry.type, panel_id(entry.id)))
+        and (stored_entry is entry or stored_entry.id != entry.id)
+    ]

@@ -216,7 +216,13 @@ class _Searcher:
         is_short = _needs_one_type(query) and sum(len(chart.entries) for chart in charts) <= SHORT_ENTRIES_MAX
         page = await (self._short_searches.run if is_short else asyncio.to_thread)(
             partial(
-                search, charts, query, after=resume_position, may_read=is_readable, provenances=provenances
+                search,
+                charts,
+                query,
+                after=resume_position,
+                may_read=is_readable,
+                provenances=provenances,
+                covers=requester.scopes.covers,
             )
         )
         cursor = None if page.next_position is None else cursors.write(page.next_position, cursor_binding)

@@ -227,7 +227,7 @@ class SubscriptionHandler:
         """Return the status of one subscription."""
         _, _, subscription = await self._own_subscription(request)
         # The specification ignores these parameters for one subscription, so the result names them.
-        parameters = await read_parameters(request, {"id", "status"})
+        parameters = await read_parameters(request, {"id", "status", "_count"})
         ignored_names = sorted({*parameters.ignored, *parameters.texts.keys() & {"id", "status"}})
         status_resource = notifications.status_of(subscription, notifications.QUERY_STATUS, base_of(request))
         return await fhir_response(request, _searchset(request, [status_resource], ignored_names))
@@ -239,7 +239,9 @@ class SubscriptionHandler:
             _as_subscriber(requester, subscription),
             subscription_reason=self._evaluator.reason_of(subscription),
         )
-        parameters = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
+        parameters = await read_parameters(
+            request, {"eventsSinceNumber", "eventsUntilNumber", "content", "_count"}
+        )
         since_number, until_number = (
             parameters.number("eventsSinceNumber", EVENT_DIGITS_MAX) or 0,
             parameters.number("eventsUntilNumber", EVENT_DIGITS_MAX),

@@ -21,7 +21,7 @@ from consilium.gateway.gate.token_limits import (
     covers_patient,
 )
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import matching_positions
+from consilium.gateway.search.matching import selected_positions
 from consilium.gateway.search.query import Query
 from consilium.gateway.subscriptions import topics
 from consilium.gateway.subscriptions.models import REMOVED
@@ -270,7 +270,7 @@ async def filter_matching(
             index = index_of(chart, query.type)
             matched_keys.update(
                 (query.type, index.entries[position].id)
-                for position in matching_positions(chart, index, query.criteria)
+                for position in selected_positions(chart, index, query.criteria)
             )
         return matched_keys
 

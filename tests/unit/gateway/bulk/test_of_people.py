@@ -86,3 +86,12 @@ async def test_a_service_cannot_use_a_list_to_exceed_the_limit_on_lookups(people
     assert await status(range(LOOKUPS_MAX)) == 200
     assert await status(range(LOOKUPS_MAX)) == 200
     assert await status([LOOKUPS_MAX]) == 429
+
+
+@pytest.mark.integration
+async def test_operations_accept_count_and_refuse_unknown_filters(people):
+    client = await people(FakeCharts())
+    for path in ("/fhir/$lists", "/fhir/Group/ward-3/$members"):
+        assert await entries(client, f"{path}?_count=100") == await entries(client, path)
+        async with client.get(f"{path}?_count=100&colour=red") as answer:
+            assert answer.status == 400

@@ -42,7 +42,7 @@ class Parameters:
     ) -> None:
         self._values: dict[str, list[Any]] = {}
         body = request.value or {"resourceType": "Parameters"}
-        if query_names := [name for name in request.query if name not in ("_format", "_pretty")]:
+        if query_names := [name for name in request.query if name not in ("_count", "_format", "_pretty")]:
             raise invalid(query_names[0][:100], "send it in the body, as a Parameters resource")
         if body["resourceType"] != "Parameters":
             name = next((name for name, element in elements_by_name.items() if element == "resource"), None)

@@ -16,7 +16,7 @@ from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.search.criteria import parse_criteria
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import matching_positions
+from consilium.gateway.search.matching import selected_positions
 from consilium.gateway.search.projection import subset_of
 from consilium.gateway.search.query import Query
 
@@ -64,7 +64,7 @@ class Selection:
             index = index_of(chart, query.type)
             matching_ids = (
                 index.entries[entry_index].id
-                for entry_index in matching_positions(chart, index, query.criteria)
+                for entry_index in selected_positions(chart, index, query.criteria)
             )
             matching_ids_by_type.setdefault(query.type, set()).update(matching_ids)
         return [

@@ -53,7 +53,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
 
     async def all_lists(request: web.Request) -> web.StreamResponse:
         requester = await authenticate_request(request, dependencies.tokens)
-        await read_parameters(request, ())
+        await read_parameters(request, {"_count"})
         if not requester.access.allows(
             OperationClass.READ, KINDS[0]
         ):  # The start page requests the lists for all users.
@@ -78,7 +78,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
         async def list_members(request: web.Request) -> web.StreamResponse:
             requester = await dependencies.authenticate(request, "r", list_type)
             require_all_patients(requester, list_type)
-            await read_parameters(request, ())
+            await read_parameters(request, {"_count"})
 
             query, now_ms = lists.database.query, dependencies.clock_ms()
             patient_list = await query(lists.read, list_type, request.match_info["id"])

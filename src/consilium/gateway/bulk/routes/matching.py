@@ -58,7 +58,7 @@ def routes(
     async def match(request: web.Request) -> web.StreamResponse:
         request_facts.report(transaction="ITI-119")
         requester = await dependencies.authenticate(request, "s", "Patient")
-        parameters = await read_parameters(request, {"resource", "onlyCertainMatches", "count"})
+        parameters = await read_parameters(request, {"resource", "onlyCertainMatches", "count", "_count"})
         parameters.flag("onlyCertainMatches")  # Validate the flag only, because every match is certain.
         if parameters.number("count") == 0:
             raise Refused("gateway.bad_request", "count must be at least 1")

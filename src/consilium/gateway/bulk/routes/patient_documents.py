@@ -52,7 +52,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
 
     async def summary(request: web.Request) -> web.StreamResponse:
         requester = await dependencies.authenticate(request, "r", "Patient")
-        parameters = await read_parameters(request, {"profile"})
+        parameters = await read_parameters(request, {"profile", "_count"})
         _require_supported_profile(parameters)
         charts, gate = charts_of(request, dependencies.charts), request.app[GATE]
         chart = await charts.open(requester, chart_of(request.match_info["id"]))
@@ -76,7 +76,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
     async def docref(request: web.Request) -> web.StreamResponse:
         requester = await dependencies.authenticate(request, "r", "DocumentReference")
         parameters = await read_parameters(
-            request, {"patient", "start", "end", "type", "on-demand", "profile"}
+            request, {"patient", "start", "end", "type", "on-demand", "profile", "_count"}
         )
         _require_supported_profile(parameters)
         patient = (parameters.single_value("patient") or "").removeprefix("Patient/")

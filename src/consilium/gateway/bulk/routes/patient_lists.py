@@ -103,7 +103,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
 
         async def everything(request: web.Request) -> web.StreamResponse:
             requester = await dependencies.authenticate(request, "r", list_type)
-            parameters = await read_parameters(request, {"_type", "_since"})
+            parameters = await read_parameters(request, {"_type", "_since", "_count"})
             types, since = parameters.resource_types("_type"), parameters.time("_since")
             since_ms = 0 if since is None else since.start_ms or 0
             patients = await patients_on(dependencies, lists, list_type, request.match_info["id"])
