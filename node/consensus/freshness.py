@@ -32,6 +32,7 @@ from consilium.consensus.restart import STATUS_BYTES_MAX, Status, StatusRequest
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault, Refused
+from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.ports import MeshSender
 from consilium.node.consensus.quorum_clock import QuorumClock
@@ -65,6 +66,8 @@ WITNESSED_MAX: Final = 8
 FORWARDED_MAX: Final = 256
 FORWARD_EVERY_S: Final = 0.05
 """The minimum interval between forwarding one peer's requests."""
+ROUTE_S: Final = TIMEOUT_S + LATE_S
+"""How long a node forwards the responses to a request. The requester has stopped listening by then."""
 NONCE_BYTES: Final = 16
 FORGED_WEIGHT: Final = 50
 
@@ -76,6 +79,16 @@ class _PendingRequest:
     heights: dict[bytes, int] = field(default_factory=dict)
     responses: list[Newest] = field(default_factory=list)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+@dataclass(slots=True)
+class _ReturnRoute:
+    """The peer that first sent a request, and the validators whose responses it has received since it last asked."""
+
+    requester: bytes
+    expires_s: float
+    hops: int = 0
+    forwarded_validators: set[bytes] = field(default_factory=set)
 
 
 class CompletedFreshnessCheck(NamedTuple):
@@ -126,8 +139,7 @@ class Freshness:
         self._last_request_s = float("-inf")
         self._last_block_s = self._loop.time()
         self._client_slots = asyncio.Semaphore(WITNESSED_MAX)
-        self._requesters_by_nonce: dict[bytes, bytes] = {}
-        """The nonces of forwarded requests, mapped to the peer that sent them."""
+        self._routes_by_nonce: dict[bytes, _ReturnRoute] = {}
         self._forwarded_s_by_peer: dict[bytes, float] = {}
         self._last_tally: tuple[int, int] = (0, 0)
         self.confirmed: CompletedFreshnessCheck | None = None
@@ -169,7 +181,7 @@ class Freshness:
         self._require_no_hold()
         async with self._client_slots:
             pending_request = _PendingRequest(nonce, self._loop.time())
-            if nonce in self._pending_by_nonce or nonce in self._requesters_by_nonce:
+            if nonce in self._pending_by_nonce or self._route(nonce) is not None:
                 return []
             self._pending_by_nonce[nonce] = pending_request
             try:
@@ -345,9 +357,7 @@ class Freshness:
         response = codec.decode(body, Newest, NEWEST_BYTES_MAX)
         pending_request = self._pending_by_nonce.get(response.nonce)
         if pending_request is None:
-            requester = self._requesters_by_nonce.get(response.nonce)
-            if requester is not None:
-                self._outlet.send(requester, Kind.NEWEST, body, Lane.VOTES)
+            self._forward_response(response, body)
         elif is_signed(response, self._executor.context.chain_id):
             if response.validator not in pending_request.heights:
                 self.time.record(response.validator, response.time_ms, pending_request.asked_s)
@@ -387,20 +397,48 @@ class Freshness:
         chain_id, height = self._executor.context.chain_id, self._replica.sealed_height
         return sign_newest(self._key, chain_id, nonce, height, self._clock_ms())
 
+    def _route(self, nonce: bytes) -> _ReturnRoute | None:
+        route = self._routes_by_nonce.get(nonce)
+        return route if route is not None and self._loop.time() < route.expires_s else None
+
+    def _forward_response(self, response: Newest, body: bytes) -> None:
+        """Forward each validator's response once, because routes through peers of version 0.5.0 can form a circle."""
+        route = self._route(response.nonce)
+        if route is None or response.validator in route.forwarded_validators:
+            return
+        # A lagging node may not know every validator, but neither strangers nor forgeries may displace a known one.
+        has_room = (
+            len(route.forwarded_validators) < VALIDATORS_MAX or response.validator in self._validators()
+        )
+        if has_room and is_signed(response, self._executor.context.chain_id):
+            route.forwarded_validators.add(response.validator)
+            self._outlet.send(route.requester, Kind.NEWEST, body, Lane.VOTES)
+
+    def _remember_route(self, peer: bytes, request: NewestRequest) -> bool:
+        """Keep a request's first route. Return False for another peer's copy that would travel no further."""
+        route = self._route(request.nonce) or _ReturnRoute(peer, self._loop.time() + ROUTE_S)
+        if peer == route.requester:
+            route.forwarded_validators.clear()  # A peer asks again if responses were lost.
+        elif request.hops <= route.hops:
+            return False
+        route.hops = request.hops
+        self._routes_by_nonce[request.nonce] = route
+        if len(self._routes_by_nonce) > FORWARDED_MAX:
+            del self._routes_by_nonce[next(iter(self._routes_by_nonce))]
+        return True
+
     def _forward(self, peer: bytes, request: NewestRequest) -> None:
         """Forward a request to the validators, or to all peers if a quorum is not directly reachable."""
         now_s = self._loop.time()
         if (
             request.nonce in self._pending_by_nonce
             or now_s < self._forwarded_s_by_peer.get(peer, 0.0) + FORWARD_EVERY_S
+            or not self._remember_route(peer, request)
         ):
             return
-        if len(self._requesters_by_nonce) >= FORWARDED_MAX:
-            del self._requesters_by_nonce[next(iter(self._requesters_by_nonce))]
         if len(self._forwarded_s_by_peer) >= FORWARDED_MAX:
             self._forwarded_s_by_peer.clear()
         self._forwarded_s_by_peer[peer] = now_s
-        self._requesters_by_nonce[request.nonce] = peer
         connected_peers, validators = self._outlet.connected(), self._validators()
         connected_validators = [validator for validator in validators if validator in connected_peers]
         reaches_quorum = (

@@ -41,6 +41,7 @@ NOTHING_LOST: Final = "nothing acknowledged is lost"
 ERASED: Final = "erased content is gone"
 USED_ONCE: Final = "money is conserved, and nothing is used twice"
 DRAINED: Final = "queues drain, and everybody is served"
+QUIET: Final = "an idle network is quiet"
 NO_ERRORS: Final = "no unexpected error"
 
 DEFAULT_FREQUENCY: Final = 0.25

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
@@ -25,6 +25,8 @@ class Switch:
         self.rng = rng
         self.on_fault = on_fault
         self.meshes: dict[int, MemoryMesh] = {}
+        self.sent_counts: Counter[tuple[int, int, int]] = Counter()
+        """The number of messages in the current traffic check, by source, target and kind."""
         self._start_counts = [0] * node_count
         self._in_flight: dict[tuple[int, ...], deque[tuple[int, bytes]]] = defaultdict(deque)
         self.links = links.Network(self, node_count, self._start_counts.__getitem__)
@@ -49,6 +51,7 @@ class Switch:
         channel = (source, target, self._start_counts[source], self._start_counts[target], lane)
         simulated_loop().trace(channel, body)
         self._in_flight[channel].append((kind, body))
+        self.sent_counts[source, target, kind] += 1
         self.links.send(source, target, lane)
 
     def _deliver(self, target: int, source: int, source_life: int, target_life: int, lane: Lane) -> None:

@@ -212,6 +212,7 @@ class Network:
         ports = range(FIRST_PORT, FIRST_PORT + 2 * len(NAMES))
         self.protocol = protocol
         self.is_healing = self.has_starting_node = False
+        self.needs_traffic_check = False
         self.isolated_member = ""
         """The only member that is cut off, if every record had its copies when that happened."""
         self.events: set[str] = set()
@@ -304,7 +305,7 @@ class Network:
             *(member.start_gateway() for member in self.members if member.gateway is not None)
         )
         await self._wait_for_gateways()
-        self.is_healing = False
+        self.is_healing, self.needs_traffic_check = False, True
 
     async def settle(self) -> None:
         """Wait until every node has certified every committed transaction. During a fault, wait briefly instead."""

@@ -40,6 +40,7 @@ from consilium.testkit.simulation.logs import Logs
 from consilium.testkit.simulation.loop import BEGINS_S, SimulatedLoop, simulated_loop
 from consilium.testkit.simulation.network import NEWEST_PROTOCOL, Network
 from consilium.testkit.simulation.replacements import replaced
+from consilium.testkit.simulation.traffic import require_quiet
 from consilium.testkit.simulation.world import REFUSALS, UNANSWERED, World
 
 STEPS: Final = 200
@@ -181,6 +182,8 @@ class _Run:
         while not self._violations and not has_ended:
             await self._guarded(play_next(), NO_ERRORS)
             await self._check(world, "step")
+            if world.network.needs_traffic_check and not world.network.faults and not self._violations:
+                await self._guarded(require_quiet(world.network), NO_ERRORS)
             gc.collect(1)  # Finalizers start tasks, so they must run at the same moments in a replay.
         if not self._violations:
             self._tell("All faults end, and the final checks run.")
@@ -264,6 +267,7 @@ class _Run:
         world.next_fault = None
         await world.network.heal()
         await world.settle()
+        await require_quiet(world.network)
         await world.check_gauges()
 
     async def _check(self, world: World, when: When) -> None:

@@ -306,3 +306,33 @@ async def test_a_custodian_without_a_node_reaches_validators_through_any_node() 
     answers = await table.asking[0].witnesses(bytes(16))
     assert len({one.validator for one in answers}) == 3
     assert all(is_signed(one, table.harness.chain_id) and one.height == 3 for one in answers)
+
+
+async def test_a_node_forwards_each_genuine_response_once_per_request_along_the_first_route(
+    monkeypatch,
+) -> None:
+    table, nonce, recipients = Table(), bytes(16), []
+    forwarder, (_, first, second, validator) = table.asking[0], [node.key for node in table.nodes]
+    response = codec.encode(
+        sign_newest(validator, table.nodes[0].executor.context.chain_id, nonce, 3, START_MS)
+    )
+    forgery = codec.encode(sign_newest(validator, b"x" * 32, nonce, 3, START_MS))
+    monkeypatch.setattr(table, "hand_over", lambda source, peer, kind, body: recipients.append((peer, body)))
+
+    async def ask(peer) -> None:
+        await asyncio.sleep(2 * freshnesses.FORWARD_EVERY_S)
+        await forwarder.handle(peer.public, Kind.NEWEST_REQUEST, codec.encode(NewestRequest(nonce, 2)))
+
+    async def forwarded() -> list[tuple[bytes, bytes]]:
+        recipients.clear()
+        for body in (forgery, response, response):
+            await forwarder.handle(second.public, Kind.NEWEST, body)
+        return recipients
+
+    for _ in range(2):
+        await ask(first)
+        await ask(second)
+        assert await forwarded() == [(first.public, response)]
+    await ask(first)
+    await asyncio.sleep(freshnesses.ROUTE_S)
+    assert await forwarded() == []
