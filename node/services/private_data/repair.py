@@ -136,6 +136,10 @@ class PrivateDataRepair:
         """Handle a peer message whose kind is in KINDS. Raises Refused if it is malformed."""
         self._requests.handle(peer, kind, body)
 
+    def request_check(self) -> None:
+        """Make a check of all items due. The status counts no earlier check from now on."""
+        self._checked_network = None
+
     async def check(self) -> bool:
         """Copy each item that no peer holds to a validator. Return False if an item may still lack its second copy."""
         return await self._copy_single_items(
@@ -239,5 +243,5 @@ class PrivateDataRepair:
         if request.copy is not None:
             await self._service.keep_copy(request.copy, self._validators().get(peer, OBSERVERS))
         elif not request.digests:  # The peer has restarted, and may have lost its copies.
-            self._checked_network = None
+            self.request_check()
         return bytes(await in_vault_thread(self._service.holds, request.digests))

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from consilium.appkit.cli.output import Answer, Report, example, plural
+from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, plural
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import target
@@ -31,11 +31,18 @@ def wait_repaired(
         str, argument("[DIR|URL]", "The node's folder or RPC address.", show_default="the current folder")
     ] = ".",
     timeout_s: Annotated[int, option("--timeout SECONDS", "How long to wait.", min=0)] = 3_600,
+    accepted_lost_count: Annotated[
+        int,
+        option("--accept-lost-envelopes COUNT", "Succeed although up to this many records are lost.", min=0),
+    ] = 0,
+    accepts_single_copies: Annotated[
+        bool, option("--accept-letters-at-risk", "Succeed although private data may have no second copy.")
+    ] = False,
 ) -> None:
     """Wait until a running node has caught up and has finished repairing envelopes and key shares.
 
-    Each node answers only for itself, so run this at every member. The command reports the envelopes that no
-    member has and private data without a confirmed second copy, and does not wait for them.
+    Each node answers only for itself, so run this at every member. The command fails if no member has a record's
+    envelope, or if private data has no confirmed second copy, unless you accept that risk with its option.
     """
     status = asyncio.run(_wait(node, timeout_s, report))
     lost_count = status["repair"].get("lost_envelopes", 0)
@@ -54,7 +61,26 @@ def wait_repaired(
         )
     fields = {"height": status["height"], "lost_envelopes": lost_count, "letters_at_risk": may_lack_copies}
     message = f"Repair has ended, but {' Also, '.join(problems)}" if problems else "Repair is complete."
-    report.answer(Answer({"repaired": True, **fields}, message))
+    missing_options = []
+    if lost_count > accepted_lost_count:
+        missing_options.append(f"--accept-lost-envelopes {lost_count}")
+    if may_lack_copies and not accepts_single_copies:
+        missing_options.append("--accept-letters-at-risk")
+    if missing_options:
+        message += f" To accept this instead, add `{' '.join(missing_options)}`."
+    exit_status = ExitStatus.REFUSED if missing_options else ExitStatus.OK
+    report.answer(Answer({"repaired": not missing_options, **fields}, message, exit_status))
+
+
+async def _start_check(folder_or_url: str, report: Report) -> None:
+    """Make the node ask its peers again, because a running peer may have lost a copy since the last check."""
+    try:
+        async with target(folder_or_url).client() as rpc:
+            await rpc.call("letters.check")
+    except Refused as refusal:
+        if refusal.code != "rpc.unknown_method":
+            raise
+        report.note("this node cannot start a new check of private data, so its result may be six hours old")
 
 
 async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str, Any]:
@@ -64,6 +90,8 @@ async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str,
     last_reported = ""
     while True:
         try:
+            if height is None:
+                await _start_check(folder_or_url, report)
             status = await target(folder_or_url).status()
         except Refused as refusal:
             if refusal.code not in ("rpc.unreachable", "rpc.timeout"):

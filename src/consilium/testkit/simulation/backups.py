@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consilium.testkit.simulation.commands import run_command
+from consilium.testkit.simulation.declarations import NOTHING_LOST, Violation
 from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
 
@@ -50,7 +51,9 @@ async def renew_backups(world: World, institutions: list[Institution]) -> None:
 async def finish_repair(world: World) -> None:
     """Wait until every member has its copies and key shares."""
     for member in world.network.members:
-        await run_command(["node", "wait-repaired", str(member.folder), *REPAIR_TIMEOUT])
+        result = await run_command(["node", "wait-repaired", str(member.folder), *REPAIR_TIMEOUT])
+        if not result["repaired"] and not world.network.faults:
+            raise Violation(NOTHING_LOST, f"the repair at {member.name} ended with {result}")
 
 
 async def replace_machines(world: World, institutions: list[Institution]) -> None:

@@ -1,13 +1,14 @@
 """`node wait-repaired` calls a repair complete only if nothing is lost or in doubt."""
 
 import json
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 import typer
 from typer.testing import CliRunner
 
 from consilium.cli.node import repair
+from consilium.ledger.errors import Refused
 
 
 @pytest.mark.parametrize("lost_count", [0, 2])
@@ -22,7 +23,7 @@ def test_the_answer_names_every_remaining_problem(monkeypatch, lost_count, may_l
     assert ("the envelope of 2 records" in message) == bool(lost_count)
     assert ("the only copy" in message) == may_lack_copies
     assert json.loads(CliRunner().invoke(app, ["--json"]).stdout) == {
-        "repaired": True,
+        "repaired": not lost_count and not may_lack_copies,
         "height": 7,
         **problems,
     }
@@ -40,6 +41,29 @@ async def test_the_command_waits_only_for_the_items_that_preceded_it(monkeypatch
         {"letters_added": counts[0], "letters_checked": counts[1]} if counts else {} for counts in item_counts
     ]
     statuses = [{"height": 7, "repair": {**finished, "moving": 0, **section}} for section in sections]
-    node = Mock(status=AsyncMock(side_effect=statuses))
+    node = MagicMock(status=AsyncMock(side_effect=statuses))
+    rpc = node.client.return_value.__aenter__.return_value
+    rpc.call.side_effect = Refused("rpc.unknown_method") if item_counts == [None] else None
     monkeypatch.setattr(repair, "target", lambda folder_or_url: node)
     assert await repair._wait("node", 60, Mock()) is statuses[-1]
+    rpc.call.assert_awaited_once_with("letters.check")
+
+
+@pytest.mark.parametrize(
+    ("options", "is_accepted"),
+    [
+        ("", False),
+        ("--accept-letters-at-risk", False),
+        ("--accept-lost-envelopes 2", False),
+        ("--accept-lost-envelopes 1 --accept-letters-at-risk", False),
+        ("--accept-lost-envelopes 2 --accept-letters-at-risk", True),
+    ],
+)
+def test_the_command_fails_unless_the_operator_accepts_each_risk(monkeypatch, options, is_accepted):
+    problems = {"lost_envelopes": 2, "letters_at_risk": True}
+    monkeypatch.setattr(repair, "_wait", AsyncMock(return_value={"height": 7, "repair": problems}))
+    app = typer.Typer()
+    repair.add_to(app)
+    result = CliRunner().invoke(app, [*options.split(), "--json"])
+    assert json.loads(result.stdout) == {"repaired": is_accepted, "height": 7, **problems}
+    assert result.exit_code == (0 if is_accepted else 1)

@@ -201,6 +201,19 @@ async def test_a_new_item_that_no_peer_stored_is_copied_without_a_full_check(che
     holder.check.assert_not_called()
 
 
+async def test_a_requested_check_notices_that_a_running_peer_lost_its_copy(checked_network, monkeypatch):
+    holder = checked_network.repairs[0]
+    checked_network.online.remove(bytes([3]) * 32)
+    await holder._check_if_due()
+    monkeypatch.setattr(checked_network.nodes[1].desk._vault, "has", lambda digest: False)
+    await holder._check_if_due()
+    assert not holder.may_lack_copies
+    holder.request_check()
+    assert holder.is_pending
+    await holder._check_if_due()
+    assert (holder.is_pending, holder.may_lack_copies) == (False, True)
+
+
 async def test_a_new_item_gets_no_third_copy_while_it_is_being_forwarded(checked_network):
     await leave_text(checked_network.nodes[0])
     await asyncio.sleep(2)
