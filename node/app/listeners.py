@@ -23,7 +23,7 @@ from consilium.node.app.startup import (
     NodeResources,
 )
 from consilium.node.metrics.registry import Metrics
-from consilium.node.portal.listener import portal_listener, portal_methods
+from consilium.node.portal.listener import Host, portal_listener, portal_methods
 from consilium.node.portal.pages import Pages
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.documents import DocumentRoutes
@@ -68,7 +68,9 @@ def build_listeners(
     """Build the listeners without starting them. They call `on_broken` if a request meets a damaged store."""
     store, wallet, vault = resources.executor.store, resources.wallet, services.custody.vault
     service = _build_service(config, resources, kernel, services, status)
-    portal_rpc_methods = portal_methods(resources.clock)
+    portal_rpc_methods = portal_methods(
+        resources.clock, Host(None if wallet is None else wallet.identity, lambda: store.state)
+    )
     encrypted_calls = None
     if wallet is not None:
         encrypted_calls = EncryptedCallHandler(
@@ -187,5 +189,6 @@ def _build_service(
         database=institution.database,
         employer=employer,
         release_check=release_check,
+        check_copies=institution.private_data_repair.request_check,
     )
     return service

@@ -1,9 +1,9 @@
 """Decide what a caller of the portal listener may learn about patients from the ledger.
 
-The caller proves control of a signing key with a token that they sign themselves. Staff of member institutions may read
-everything, as they can at their own node. Patients may read about themselves, and representatives, relatives, executors
-and guests about the patients whose records they manage or read. The functions are pure, so that
-`CertifiedState.judge` can run them.
+The caller proves control of a signing key with a token that they sign themselves. The staff of the node's own
+institution may read everything, and `other_members` limits all other staff. Patients may read about themselves, and
+representatives, relatives, executors and guests about the patients whose records they manage or read. The functions are
+pure, so that `CertifiedState.judge` can run them.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from consilium.contracts.registry import default_registry
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
+from consilium.node.portal.other_members import Visitor
 from consilium.runtime.clock import NodeClock
 
 TOKEN_PATTERN: Final = r"\A(?:[0-9a-f]{64}\.[0-9]{1,15}\.[0-9a-f]{128})?\Z"
@@ -40,10 +41,11 @@ _SHARED_KINDS: Final = frozenset(
 
 
 class Credentials(NamedTuple):
-    """A signing key whose control the caller has proved, or None, and the node's time."""
+    """A signing key whose control the caller has proved, or None, and the node's time and institution."""
 
     key: bytes | None
     time_ms: int
+    host: bytes | None = None
 
 
 def verify_token(token: str, chain_id: bytes, clock: NodeClock) -> Credentials:
@@ -86,6 +88,8 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
         patients = [records.patient_of(state, record)]
     if not patients and not key.startswith(STAFF_PREFIXES):
         return True
+    if visitor := visitor_of(credentials, state):
+        return visitor.may_read_state(state, key, possible_ids, patients)
     caller = _caller(state, credentials)
     return _is_staff(state, caller, credentials) or any(
         _acts_for(state, caller, patient, credentials) for patient in patients
@@ -115,10 +119,21 @@ def may_read_events(
         and _CREDENTIAL_KINDS.issuperset(kinds)
     ):
         return True  # The co-signer of an emergency looks up their licence without logging in.
+    if visitor := visitor_of(credentials, state):
+        return visitor.may_query(state, subject, kinds)
     caller = _caller(state, credentials)
     return _is_staff(state, caller, credentials) or (
         subject is not None and _acts_for(state, caller, subject, credentials)
     )
+
+
+def visitor_of(credentials: Credentials, state: StateReader) -> Visitor | None:
+    """Return the caller if they are another member or one of its active practitioners."""
+    caller = _caller(state, credentials)
+    if caller is None or not _is_staff(state, caller, credentials):
+        return None
+    member = identity.require(state, caller).sponsor or caller
+    return None if member == credentials.host else Visitor(caller, member, credentials.time_ms)
 
 
 def _identity_kind(state: StateReader, identity_id: bytes | None) -> str | None:

@@ -10,23 +10,29 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial, reduce
 from operator import or_
-from typing import Annotated, Any, Final, get_args
+from typing import Annotated, Any, Final, NamedTuple, get_args
 
 import msgspec
 
 from consilium.appkit.policy.operations import OperationClass
 from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import enrolment_tags, patient_requests
+from consilium.client.rpc.results import EventAt
 from consilium.config.sections.node import RpcSection
 from consilium.contracts.people import identity
+from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.ledger.receipt_format import TransactionStatement, VerdictStatement, decode_receipt
 from consilium.ledger.state import StateReader
+from consilium.ledger.transaction import Transaction
 from consilium.node.metrics.registry import Metrics
 from consilium.node.portal import access
+from consilium.node.portal.other_members import VisibleEvents, Visitor
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Context, Method
 from consilium.node.rpc.institutions import ASK_FROM_PORTAL
 from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.params import EventsParams
 from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import Route
 from consilium.runtime.clock import NodeClock
@@ -87,19 +93,24 @@ GUARDED: Final[Mapping[str, Rule]] = {
 }
 
 
-def portal_methods(clock: NodeClock) -> dict[str, Method]:
+class Host(NamedTuple):
+    """The node's institution, which is None without a wallet, and its newest state."""
+
+    institution: bytes | None
+    state: Callable[[], StateReader]
+
+
+def portal_methods(clock: NodeClock, host: Host) -> dict[str, Method]:
     """Return the listener's method table. A method that is not named above is not offered."""
     return {
         **{name: METHODS[name] for name in (*PUBLIC, *SELF_AUTHENTICATED)},
-        **{name: _guarded(METHODS[name], rule, clock) for name, rule in GUARDED.items()},
+        **{name: _guarded(METHODS[name], rule, clock, host) for name, rule in GUARDED.items()},
         ASK_FROM_PORTAL.name: ASK_FROM_PORTAL,
     }
 
 
-def _staff_reader(
-    rule: Rule, credentials: access.Credentials, params: Any, state: StateReader
-) -> bytes | None:
-    """Return the caller if they are a practitioner and the call may reveal a patient's activity."""
+def _staff_reader(credentials: access.Credentials, params: Any, state: StateReader) -> bytes | None:
+    """Return the caller if they are a practitioner who asks for more than their own events."""
     key_entry = identity.KEYS.get(state, credentials.key or b"")
     caller = None if key_entry is None else identity.IDENTITIES.get(state, key_entry.identity)
     if key_entry is None or caller is None or caller.kind != identity.PRACTITIONER:
@@ -107,20 +118,63 @@ def _staff_reader(
     subject = getattr(params, "subject", None)
     if subject is not None and bytes(subject) == key_entry.identity:
         return None
-    return None if rule(credentials._replace(key=None), params, state) else key_entry.identity
+    return key_entry.identity
 
 
-def _guarded(method: Method, rule: Rule, clock: NodeClock) -> Method:
+async def _authorise(
+    api: NodeApi, rule: Rule, credentials: access.Credentials, params: Any, name: str
+) -> Visitor | None:
+    """Apply a rule and the caller's roles. Return the caller if they may see only another member's events."""
+    state = CertifiedState(api)
+    if await state.judge(partial(rule, credentials._replace(key=None), params)):
+        return None
+    if credentials.key is None or not await state.judge(partial(rule, credentials, params)):
+        raise Refused("portal.unauthorised", name)
+    visitor = await state.judge(partial(access.visitor_of, credentials))
+    if practitioner := await state.judge(partial(_staff_reader, credentials, params)):
+        if visitor is None:
+            (await api.staff_access(practitioner, credentials.key)).require(OperationClass.LOOKUP)
+        else:
+            await api.require_visitor_role(practitioner, credentials.key, visitor.member)
+    return visitor
+
+
+def _lists_releases(receipt: bytes) -> bool:
+    """Return whether a receipt contains a custodian's report, which leads to many patients' access decisions."""
+    statement = decode_receipt(receipt).statement
+    return isinstance(statement, TransactionStatement | VerdictStatement) and any(
+        operation.name == "disclosure.attest"
+        for operation in codec.decode(statement.transaction, Transaction, len(receipt)).operations
+    )
+
+
+def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method:
     async def handler(context: Context, params: Any) -> Any:
-        credentials = access.verify_token(params.token, context.api.genesis.chain_id, clock)
-        state = CertifiedState(context.api)
-        if not await state.judge(partial(rule, credentials, params)):
-            raise Refused("portal.unauthorised", method.name)
-        if credentials.key and (
-            practitioner := await state.judge(partial(_staff_reader, rule, credentials, params))
-        ):
-            (await context.api.staff_access(practitioner, credentials.key)).require(OperationClass.LOOKUP)
-        return await method.handler(context, params)
+        api = context.api
+        key = access.verify_token(params.token, api.genesis.chain_id, clock).key
+
+        async def authorise(query: Any = params, query_rule: Rule = rule) -> Visitor | None:
+            credentials = access.Credentials(key, clock(), host.institution)
+            return await _authorise(api, query_rule, credentials, query, method.name)
+
+        visitor = await authorise()
+        if rule is _events_rule and (visitor or method.websocket):
+            visible_events = VisibleEvents(api, host.state, params.subject and bytes(params.subject))
+            checked_height = None
+
+            async def event_filter(page: list[EventAt]) -> list[EventAt]:
+                nonlocal visitor, checked_height
+                if (
+                    page and page[-1].cursor.height != checked_height
+                ):  # A subscription ends with the permission.
+                    visitor, checked_height = await authorise(), page[-1].cursor.height
+                return await visible_events.filter(visitor, page) if visitor else page
+
+            context = replace(context, event_filter=event_filter)
+        result = await method.handler(context, params)
+        if hasattr(params, "transaction") and _lists_releases(result.receipt):
+            await authorise(EventsParams(), _events_rule)
+        return result
 
     params_types = [
         msgspec.defstruct(params_type.__name__, [("token", Token, "")], bases=(params_type,))

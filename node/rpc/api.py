@@ -167,6 +167,14 @@ class NodeApi(Protocol):
         """List the gateway's staff logins. Raises Refused `config.missing` or `database.*`."""
         ...
 
+    async def require_visitor_role(self, practitioner: bytes, key: bytes, employer: bytes) -> None:
+        """Check that another member lets its practitioner read. Raises Refused `policy.denied` or `rpc.busy`."""
+        ...
+
+    def check_copies(self) -> None:
+        """Start a new check that each item of private data has a second copy."""
+        ...
+
     async def staff_access(self, practitioner: bytes, key: bytes) -> Access:
         """Return what roles allow a key. They limit only this institution's staff. Raises Refused `rpc.busy`."""
         ...

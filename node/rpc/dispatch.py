@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, get_args
 import msgspec
 import structlog
 
+from consilium.client.rpc.results import EventAt
 from consilium.client.rpc.values import (
     encode_json,
     from_json_value,
@@ -60,10 +61,20 @@ class Empty(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """No parameters."""
 
 
+EventFilter = Callable[[list[EventAt]], Awaitable[list[EventAt]]]
+"""Returns the events that a caller may see. Raises Refused if the caller has lost their permission."""
+
+
+async def _all_events(page: list[EventAt]) -> list[EventAt]:
+    return page
+
+
 class Subscriber(Protocol):
     """A connection that notifications can be sent to."""
 
-    async def subscribe(self, after: str, kinds: frozenset[str] | None, subject: bytes | None) -> Any:
+    async def subscribe(
+        self, after: str, kinds: frozenset[str] | None, subject: bytes | None, event_filter: EventFilter
+    ) -> Any:
         """Open a subscription; its first notification leaves after this call's answer."""
         ...
 
@@ -93,6 +104,7 @@ class Context:
     api: NodeApi
     caller: Caller
     methods: Mapping[str, Method]
+    event_filter: EventFilter = _all_events
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ _METHODS_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.CUSTODY: (
         *("custodian.conditions", "custodian.deposit", "institutions.ask", "summary.deposit", "tags.store"),
         *("letters.fetch", "letters.leave", "rooms.hear", "rooms.relays", "rooms.say"),
-        *("disclosures.log", "notices.send", "notifications.notify", "patients.secrets"),
+        *("letters.check", "disclosures.log", "notices.send", "notifications.notify", "patients.secrets"),
     ),
     OperationClass.PATIENT: (
         *("patients.call", "patients.data", "patients.deposit", "patients.deposited", "patients.leave"),

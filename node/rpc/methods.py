@@ -202,7 +202,14 @@ async def packed_events(context: Context, params: EventsParams) -> Any:
 async def events(context: Context, params: EventsParams) -> Any:
     after = cursor_of(params.after)
     subject = None if params.subject is None else bytes(params.subject)
-    page = await context.api.events(after, params.limit, _kinds(params.kinds), subject)
+    page: list[EventAt] = []
+    position = after
+    while len(page) < params.limit:  # Clients stop at a short page, so hidden events must not shorten it.
+        candidates = await context.api.events(position, params.limit, _kinds(params.kinds), subject)
+        page += (await context.event_filter(candidates))[: params.limit - len(page)]
+        if len(candidates) < params.limit:
+            break
+        position = candidates[-1].cursor
     next_cursor = page[-1].cursor if page else after
     return values.EventsResult(
         [_event_at(event_at) for event_at in page], CursorText(next_cursor), len(page) >= params.limit
@@ -214,7 +221,9 @@ async def subscribe(context: Context, params: SubscribeParams) -> Any:
     if subscriber is None:
         raise Refused("rpc.websocket_needed")
     subject = None if params.subject is None else bytes(params.subject)
-    return await subscriber.subscribe(params.after or str(values.BEFORE_ALL), _kinds(params.kinds), subject)
+    return await subscriber.subscribe(
+        params.after or str(values.BEFORE_ALL), _kinds(params.kinds), subject, context.event_filter
+    )
 
 
 async def unsubscribe(context: Context, params: UnsubscribeParams) -> Any:

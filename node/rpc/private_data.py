@@ -10,7 +10,7 @@ from consilium.client.crypto import hybrid
 from consilium.client.rpc import private_data_calls as values
 from consilium.client.rpc.private_data_calls import Letter, LetterValue
 from consilium.client.rpc.values import Hex
-from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.rpc.dispatch import Context, Empty, Method
 from consilium.node.services.private_data.peer_messages import LetterRequest
 
 
@@ -61,7 +61,13 @@ async def fetch(context: Context, params: FetchParams) -> Any:
     return LetterValue(fetched_data.sealed, fetched_data.tries_left)
 
 
+async def check(context: Context, _: Empty) -> Any:
+    context.api.check_copies()
+    return {}
+
+
 ROWS: Final = (
+    Method("letters.check", "Start a new check that private data has a second copy.", Empty, check),
     Method(
         "letters.leave",
         "Store encrypted private data that a state object references.",

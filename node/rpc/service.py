@@ -7,7 +7,7 @@ events and a slow one uses no extra memory.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -100,6 +100,7 @@ class Service:
         database: LazyDatabase | None = None,
         employer: Employer | None = None,
         release_check: ReleaseCheck | None = None,
+        check_copies: Callable[[], None] = lambda: None,
     ) -> None:
         self._genesis = genesis
         self._store = store
@@ -129,6 +130,7 @@ class Service:
         self._database = database
         self._employer = employer
         self._release_check = release_check
+        self.check_copies = check_copies
         self._registration_calls = Bulkhead("gateway registrations", "rpc.busy")
         self._receipts = ReceiptBuilder(store, genesis)
 
@@ -240,6 +242,11 @@ class Service:
     async def gateway_staff(self) -> Sequence[object]:
         """See `NodeApi.gateway_staff`."""
         return await self._registration_calls.run(lambda: list_staff(self._open_database()))
+
+    async def require_visitor_role(self, practitioner: bytes, key: bytes, employer: bytes) -> None:
+        """See `NodeApi.require_visitor_role`."""
+        if self._release_check is not None:
+            await self._release_check.require_reader(practitioner, key, employer)
 
     async def staff_access(self, practitioner: bytes, key: bytes) -> Access:
         """See `NodeApi.staff_access`."""

@@ -35,6 +35,7 @@ from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import (
     Caller,
     Dispatcher,
+    EventFilter,
 )
 from consilium.node.rpc.jsonrpc import encode_notification
 from consilium.runtime.clock import monotonic_s
@@ -64,6 +65,7 @@ class _Subscription:
     after: Cursor
     kinds: frozenset[str] | None
     subject: bytes | None
+    event_filter: EventFilter
     answered: asyncio.Event = field(default_factory=asyncio.Event)
     """Set once the subscribe response has been sent, so that no event precedes it."""
     task: asyncio.Task[None] | None = None
@@ -139,7 +141,9 @@ class Session:
     def _newest(self) -> Cursor:
         return Cursor(int(self._api.status()["height"]), INDEX_LAST)
 
-    def open(self, after: str, kinds: frozenset[str] | None, subject: bytes | None) -> _Subscription:
+    def open(
+        self, after: str, kinds: frozenset[str] | None, subject: bytes | None, event_filter: EventFilter
+    ) -> _Subscription:
         """Open a subscription. Raises Refused if the connection has reached its limit."""
         if len(self._subscriptions) >= self._subscriptions_max:
             raise Refused(
@@ -147,7 +151,7 @@ class Session:
             )
         start = self._newest() if after == NOW else Cursor.parse(after)
         self._last_id += 1
-        subscription = _Subscription(str(self._last_id), start, kinds, subject)
+        subscription = _Subscription(str(self._last_id), start, kinds, subject, event_filter)
         self._subscriptions[subscription.name] = subscription
         subscription.task = asyncio.create_task(self._pump(subscription))
         return subscription
@@ -195,6 +199,8 @@ class Session:
         code, detail = "rpc.shutting_down", ""
         try:
             async for event_at in events:
+                if not await subscription.event_filter([event_at]):
+                    continue
                 await self._send(_notice(subscription.name, event_at))
                 subscription.after = event_at.cursor
         except SocketClosed:
@@ -248,9 +254,9 @@ class _Subscriber:
         self.opened: list[_Subscription] = []
 
     async def subscribe(
-        self, after: str, kinds: frozenset[str] | None, subject: bytes | None
+        self, after: str, kinds: frozenset[str] | None, subject: bytes | None, event_filter: EventFilter
     ) -> SubscribeResult:
-        subscription = self._session.open(after, kinds, subject)
+        subscription = self._session.open(after, kinds, subject, event_filter)
         self.opened.append(subscription)
         return SubscribeResult(subscription.name, CursorText(subscription.after))
 

@@ -1,13 +1,18 @@
 """The portal works through its own listener, which shows a patient's activity to nobody else."""
 
+import asyncio
 import json
 from base64 import b64decode, b64encode
 
 import aiohttp
 import pytest
 
+from consilium import sdk
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.encrypted_calls import open_answer, seal_call
+from consilium.client.rpc.portal_client import PortalClient
 from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
@@ -81,6 +86,54 @@ async def test_the_portal_listener_requires_a_token_but_the_rpc_port_does_not(ne
         for node in (0, 1):
             assert (await forwarded(node, events))["error"]["data"]["code"] == "portal.unauthorised"
             assert (await forwarded(node, {**events, "token": token_of(ada)}))["result"]["events"]
+
+
+async def test_another_members_employee_sees_a_chart_only_while_the_patient_consents(network, cluster):
+    ada, employer = cluster.patient, cluster.session(2)
+    wallet = sdk.Wallet.create("Eve", "practitioner")
+    await sdk.records.enrol(employer, "practitioner", wallet)
+    payloads = [Payload(b"note", HeaderFields("Observation", "1", "text/plain"))]
+    await sdk.records.import_records(cluster.session(0), ada.identity, payloads)
+    await cluster.wait_level()
+    client = PortalClient([network[1]], ada.chain_id, wallet.signing, lambda: ada.clock_ms)
+    async with client as portal, aiohttp.ClientSession() as http, asyncio.timeout(120):
+        eve = sdk.Session(portal, cluster.genesis, wallet)
+        for subject in (None, ada.identity, cluster.session(0).identity):
+            with pytest.raises(Refused, match=r"portal\.unauthorised"):
+                await portal.events(subject=subject)
+
+        consent_id, _ = await sdk.consent.grant(
+            ada, employer.identity, ["TREAT"], not_after_ms=sdk.consent.FOREVER
+        )
+        await cluster.wait_level()
+        async with sdk.custodians(eve) as custodians:
+            chart = await sdk.charts.read_chart(eve, custodians, "TREAT", ada.identity)
+        assert [record.payload for record in chart] == [b"note"]
+
+        async with http.ws_connect(f"{network[1]}/rpc") as socket:
+            kinds = ["records.compartments_opened", "disclosure.attested", "consent.granted"]
+            params = {"subject": ada.identity.hex(), "kinds": kinds, "token": token_of(eve)}
+            await socket.send_json(
+                {"jsonrpc": "2.0", "id": 1, "method": "events.subscribe", "params": params}
+            )
+            await socket.receive_json()
+            grant, release = [(await socket.receive_json())["params"]["event"] for _ in range(2)]
+            assert (grant["kind"], release["kind"]) == ("consent.granted", "disclosure.attested")
+            await sdk.consent.revoke(ada, consent_id)
+            await cluster.wait_level()
+            await sdk.consent.grant(
+                ada, cluster.session(1).identity, ["TREAT"], not_after_ms=sdk.consent.FOREVER
+            )
+            while (notice := await socket.receive_json())["method"] == "events.event":
+                assert notice["params"]["event"]["kind"] == "disclosure.attested"
+            assert notice["params"]["code"] == "portal.unauthorised"
+
+    async with RpcClient(network[1]) as portal:
+        for kind in ("transaction", "verdict"):
+            query = {"kind": kind, "transaction": release["transaction"]}
+            assert await portal.call("receipt.get", **query, token=token_of(cluster.session(0)))
+            with pytest.raises(Refused, match=r"portal\.unauthorised"):
+                await portal.call("receipt.get", **query, token=token_of(eve))
 
 
 async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network, cluster, visitor):

@@ -71,6 +71,7 @@ UNMEASURED: Final = {
         "RPC",
         """
         acts.carry corrections.request custodian.conditions custodian.deposit disclosures.log events.unsubscribe
+        letters.check
         letters.leave notifications.configure notifications.notify patients.deposit patients.forget patients.install
         patients.leave patients.register patients.take patients.withdraw records.upload rooms.say summary.deposit
         notices.send tags.store tags.unlink transaction.commit vault.put

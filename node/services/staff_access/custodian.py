@@ -91,28 +91,33 @@ class ReleaseCheck:
         if not compartment_ids:
             return
         is_sensitive = len(categories_of(state, compartment_ids)) > 1
-        readable = await self._readable(decision, decision.institution)
+        readable = await self._readable(decision.reader, decision.key, decision.purpose, decision.institution)
         if not (readable.sensitive if is_sensitive else readable.general):
             raise Refused(
                 DENIED, "your roles at your institution do not allow reading these records directly"
             )
 
-    async def _readable(self, decision: access.Decision, institution: bytes) -> Readable:
+    async def require_reader(self, practitioner: bytes, key: bytes, employer: bytes) -> None:
+        """Check that a key's roles allow general records. Raises Refused `policy.denied` or `rpc.busy`."""
+        if not (await self._readable(practitioner, key, "TREAT", employer)).general:
+            raise Refused(DENIED, "your roles at your institution do not allow lookups at another member")
+
+    async def _readable(self, reader: bytes, key: bytes, purpose: str, institution: bytes) -> Readable:
         if institution == self._employer.institution:
-            staff_access = await self._employer.access(decision.reader, decision.key)
-            return Readable.of(staff_access.for_purpose(decision.purpose))
+            staff_access = await self._employer.access(reader, key)
+            return Readable.of(staff_access.for_purpose(purpose))
         if institution not in self._validating():
             return EVERYTHING
-        question = (decision.key, decision.purpose)
+        question = (key, purpose)
         last_answer, answered_s = self._answers.get(question, (None, 0.0))
         if last_answer == EVERYTHING and monotonic_s() - answered_s < FRESH_S:
             return EVERYTHING
         fallback = last_answer
-        if fallback is None and may_read_without_roles(self._ledger(), decision.reader, decision.key):
+        if fallback is None and may_read_without_roles(self._ledger(), reader, key):
             fallback = EVERYTHING
         try:
             async with asyncio.timeout(NEEDED_ANSWER_S if fallback is None else OPTIONAL_ANSWER_S):
-                answer = await self._ask(decision, institution)
+                answer = await self._ask(reader, key, purpose, institution)
         except (Refused, TimeoutError):
             if fallback is None:
                 raise Refused("rpc.busy", "your institution's node did not confirm your roles") from None
@@ -123,11 +128,11 @@ class ReleaseCheck:
             self._answers.popitem(last=False)
         return answer
 
-    async def _ask(self, decision: access.Decision, institution: bytes) -> Readable:
+    async def _ask(self, reader: bytes, key: bytes, purpose: str, institution: bytes) -> Readable:
         encryption_key = identity.require(self._ledger().state, institution).encryption_key
         request_id, body = request(
             METHOD,
-            {"practitioner": decision.reader.hex(), "key": decision.key.hex(), "purpose": decision.purpose},
+            {"practitioner": reader.hex(), "key": key.hex(), "purpose": purpose},
         )
         send, source = partial(self._calls.ask, institution), f"institution {institution.hex()}"
         response = await self._caller.exchange(send, source, encryption_key, body)

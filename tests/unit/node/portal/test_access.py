@@ -1,4 +1,4 @@
-"""Who may learn what about a patient at the portal listener."""
+"""Who may learn what about a patient at South's portal listener."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from consilium.contracts.records import records
 from consilium.contracts.writing import segments
 from consilium.ledger.errors import Refused
 from consilium.node.portal import access
-from consilium.node.portal.listener import GUARDED, portal_methods
+from consilium.node.portal.listener import GUARDED, Host, portal_methods
 from consilium.node.rpc.methods import METHODS
 from consilium.runtime.clock import NodeClock
 from consilium.testkit import contracts as w
@@ -28,7 +28,7 @@ def world():
 
 
 def credentials(world, who):
-    return access.Credentials(None if who is None else who.key.public, world.time_ms)
+    return access.Credentials(None if who is None else who.key.public, world.time_ms, SOUTH.id)
 
 
 def sees_petra(world, who):
@@ -151,7 +151,7 @@ def test_a_token_proves_a_key_on_one_network_for_an_hour():
 
 
 def test_the_listener_offers_no_privileged_method_and_no_blocks():
-    offered = portal_methods(NodeClock(lambda: NOW_MS))
+    offered = portal_methods(NodeClock(lambda: NOW_MS), Host(None, dict))
     assert not any(one.privileged for one in offered.values())
     assert offered.keys().isdisjoint({"block.get", "transaction.get", "records.reasons", "emergency.alarms"})
     assert all(offered[name].handler is not METHODS[name].handler for name in GUARDED)
