@@ -138,7 +138,7 @@ class _ConsentHandlers:
         write_request = WriteRequest("POST", "Consent", raw=encode(resource), value=resource)
         (result,) = await self._writer.write(requester, [write_request], base)
         resource["id"] = result.entry and result.entry.id
-        headers = {hdrs.LOCATION: f"{base}/Consent/{resource['id']}"}
+        headers: dict[str, str] = {hdrs.LOCATION: f"{base}/Consent/{resource['id']}"}
         return await fhir_response(request, resource, status=result.status, headers=headers)
 
     async def read_proposal(self, request: web.Request) -> web.StreamResponse:
