@@ -125,7 +125,6 @@ async def opt_out(terminal, author, reader, patient_id, delivery):
     """Check that an EHR's opt-out stops the other hospital's reads, and then revoke it and the earlier permit."""
     read_elsewhere = partial(reader.values, patient_id, delivery.loinc_code)
     wallet = f"--node {HOSPITAL} --wallet {HOSPITAL}/patients/{patient_id}"
-    await eventually(partial(author.values, patient_id, delivery.loinc_code))
     await terminal.consilium(f"consent grant {wallet} --grantee node-1 --until 30d --yes")
     await eventually(read_elsewhere, lambda values: delivery.value in values)
 
@@ -145,7 +144,7 @@ async def opt_out(terminal, author, reader, patient_id, delivery):
         await terminal.consilium(f"consent revoke {consent['consent']} {wallet}")
 
 
-async def share_and_erase(terminal, author, reader, patient_id, delivery):
+async def share_and_erase(terminal, author, reader, patient_id, delivery, *, opts_out):
     def measurements(doctor):
         return lambda: doctor.values(patient_id, delivery.loinc_code)
 
@@ -156,6 +155,8 @@ async def share_and_erase(terminal, author, reader, patient_id, delivery):
     ) as response:
         assert "gateway.reason_required" in await response.text(), "only strict mode asks for a reason"
     assert await measurements(reader)() == []
+    if opts_out:
+        await opt_out(terminal, author, reader, patient_id, delivery)
 
     wallet = f"--node {HOSPITAL} --wallet {patient_id}.wallet"
     await terminal.consilium(
@@ -211,6 +212,6 @@ async def test_a_patient_shares_revokes_and_erases_the_records_that_a_hospital_r
         reader = await employ_doctor(terminal, stack, provider, CLINIC, "lee")
         for delivery in deliveries:
             patient_id = await receive(terminal, author, mllp_port, delivery)
-            if delivery is deliveries[0]:
-                await opt_out(terminal, author, reader, patient_id, delivery)
-            await share_and_erase(terminal, author, reader, patient_id, delivery)
+            await share_and_erase(
+                terminal, author, reader, patient_id, delivery, opts_out=delivery is deliveries[0]
+            )
