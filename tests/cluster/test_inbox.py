@@ -37,6 +37,12 @@ pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400
 ADMISSION = json.loads(Path(__file__).with_name("admission.json").read_text())
 POTASSIUM = "2823-3^Potassium^LN"
 NORMAL_SODIUM = "OBX|2|NM|2951-2^Sodium^LN||139|mmol/L^^UCUM||N|||F"
+WARD_NURSE = """
+[ward-nurse]
+title = "Ward nurse"
+purposes = ["TREAT"]
+allow = [{ actions = ["lookup", "handover"] }, { actions = ["read"], types = ["Patient", "Observation"] }]
+"""
 HIV_TEST = {"coding": [{"system": "http://loinc.org", "code": "75622-1", "display": "HIV 1 and 2 tests"}]}
 
 
@@ -195,7 +201,9 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             await acknowledge(partner, answer)
             await acknowledge(doctor, *await expect(doctor, "result!"))
 
-            nurse = await practice.person("Noor", "devices.monitoring-nurse")
+            (roles_path := tmp_path / "roles.toml").write_text(WARD_NURSE)
+            await practice.command("roles", "load", str(roles_path))
+            nurse = await practice.person("Noor", "ward-nurse")
             parts = tuple(
                 inbox.Part("Panel", b"", kind, flag="H") for kind in ("Observation", "DiagnosticReport")
             )

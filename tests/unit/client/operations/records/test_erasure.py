@@ -89,7 +89,9 @@ async def test_a_record_erasure_gives_a_verifiable_certificate(care: MemoryNetwo
         (care.north.identity,),
         False,
     )
-    assert (proved.keys, proved.recipients) == ((), ())
+    assert proved.keys == ()
+    # Her client has read the record to find its files.
+    assert [recipient.reader for recipient in proved.recipients] == [care.petra.identity]
     await attest(care.north, verdict.erasure)
     later = verify_certificate(await erasing.certificate(care.patient, verdict.erasure), care.harness.genesis)
     assert (later.complete, list(later.attested)) == (True, [care.north.identity])
