@@ -10,12 +10,14 @@ committed h - 2, and two quorums share an honest validator. So no vote was cast 
 data under-reports its height and is not counted.) A validator whose vote log is lost or stale abstains up to that
 height. One with an intact log resumes where it stopped, so a network that stopped as a whole restarts immediately.
 The argument needs the validators of `top` + 2, so after a loss an answer counts only once the node has that peer's tip.
+
+Missing evidence never means a new network: only a validator whose log starts with NEW_LOG can found one.
 docs/internals/consensus.md, "Restart" and "Recovery", describe what happens if more than f validators lose their logs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Annotated, Final
@@ -25,7 +27,7 @@ import msgspec
 from consilium.consensus.evidence import VoteKind, content, vote_digest, vote_kind
 from consilium.consensus.generations import generation_of
 from consilium.consensus.messages import PreparedCertificate, Signed, claim_hash, prepared_at
-from consilium.consensus.promise import Promise, Votes
+from consilium.consensus.promise import NEW_LOG, STALE_LOG, Promise, Votes
 from consilium.ledger import codec, crypto
 from consilium.ledger.block import (
     CERTIFICATE_BYTES_MAX,
@@ -159,9 +161,9 @@ def verify_status(
     """Verify a status response. `validator_sets` holds the validator set that signed the requester's tip and the next
     two sets.
 
-    Return None if another set signed the peer's tip; the requester must then catch up and retry. An older block
-    from one of these sets is accepted at any height. Raises PeerFault for a response that no honest peer would
-    send.
+    Return None if another set signed the peer's tip; the requester must then catch up and retry, but the response's
+    votes are verified even then. An older block from one of these sets is accepted at any height. Raises PeerFault
+    for a response that no honest peer would send.
     """
     header, certificate = status.header, status.certificate
     if header.chain_id != chain_id:
@@ -213,9 +215,12 @@ class VoteLogState(Enum):
     STALE = "stale"
     """The log is an older copy that lacks some votes."""
     LOST = "lost"
-    """There is no log, and the network has already started."""
+    """There is no log, or it is new although the network has already started."""
     FOUNDING = "founding"
-    """There is no log, and no peer knows a block or a vote from this validator, so the network is new."""
+    """The log is new, and no peer knows a block or a vote from this validator."""
+
+
+LOSSES: Final = (VoteLogState.STALE, VoteLogState.LOST)
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,29 +235,50 @@ class Verdict:
     top: int
 
 
-def judge(
-    vote_log: Promise | None, statuses: Mapping[bytes, VerifiedStatus], validator_sets: Sequence[ValidatorSet]
-) -> Verdict | None:
-    """Compute the lowest height at which a restarted validator may vote (its floor), or return None until a quorum of
-    each validator set has responded.
+def assess_log(vote_log: Promise | None, statuses: Collection[VerifiedStatus]) -> VoteLogState:
+    """Return the condition of the vote log according to these statuses. Further statuses can only make it worse."""
+    if vote_log is None:
+        return VoteLogState.LOST
+    if vote_log == NEW_LOG:
+        has_started = any(status.tip or status.votes for status in statuses)
+        return VoteLogState.LOST if has_started else VoteLogState.FOUNDING
+    is_complete = all(covers(vote_log, vote) for status in statuses for vote in status.votes)
+    return VoteLogState.INTACT if is_complete and vote_log != STALE_LOG else VoteLogState.STALE
 
-    `statuses` is keyed by validator key and includes the requester's own status. `validator_sets` holds the sets of the
-    current and next height. Responses from non-validators and from validators that lost their logs can only raise
-    the floor. The latter count towards the quorum only in a new network.
+
+def could_decide_without(witnesses: Collection[bytes], validators: ValidatorSet) -> bool:
+    """Return whether the validators could have decided a block that none of the witnesses voted for."""
+    return sum(key not in witnesses for key in validators.keys) >= validators.quorum
+
+
+def judge(
+    vote_log: Promise | None,
+    statuses: Mapping[bytes, VerifiedStatus],
+    validator_sets: Sequence[ValidatorSet],
+    requester: bytes | None = None,
+) -> Verdict | None:
+    """Compute the lowest height at which a restarted validator may vote (its floor), or return None until enough
+    validators of each set have responded.
+
+    `statuses` is keyed by validator key and includes the own status of `requester`. `validator_sets` holds the sets of
+    the current and next height. Responses from non-validators and from validators that lost their logs can only raise
+    the floor.
+
+    After a loss, every possible quorum must also contain a *peer* that has responded. One of three validators therefore
+    needs both others, and a sole validator gets no verdict until its chain names more validators.
     """
-    highest_tip = max((status.tip for status in statuses.values()), default=0)
-    reported_votes = [vote for status in statuses.values() for vote in status.votes]
-    is_new_network = vote_log is None and highest_tip == 0 and not reported_votes
-    counted_keys = [key for key, status in statuses.items() if status.has_vote_log or is_new_network]
+    log_state = assess_log(vote_log, statuses.values())
+    counted_keys = [key for key, status in statuses.items() if status.has_vote_log]
+    witnesses = [key for key in counted_keys if key != requester]
     for validators in validator_sets:
         if sum(1 for key in validators.keys if key in counted_keys) < validators.quorum:
             return None
-    if is_new_network:
-        return Verdict(VoteLogState.FOUNDING, 1, highest_tip)
-    if vote_log is not None and all(covers(vote_log, vote) for vote in reported_votes):
+        if log_state in LOSSES and could_decide_without(witnesses, validators):
+            return None
+    highest_tip = max((status.tip for status in statuses.values()), default=0)
+    log_height = 0 if vote_log is None else vote_log.height
+    if log_state not in LOSSES:
         # Never vote again on a certified height. A truncated chain first catches up with its own vote log.
-        return Verdict(VoteLogState.INTACT, max(highest_tip + 1, vote_log.height), highest_tip)
-    abstain_heights = [highest_tip + SILENT_HEIGHTS, *(vote.height for vote in reported_votes)]
-    if vote_log is None:
-        return Verdict(VoteLogState.LOST, max(abstain_heights) + 1, highest_tip)
-    return Verdict(VoteLogState.STALE, max(*abstain_heights, vote_log.height) + 1, highest_tip)
+        return Verdict(log_state, max(highest_tip + 1, log_height), highest_tip)
+    vote_heights = [vote.height for status in statuses.values() for vote in status.votes]
+    return Verdict(log_state, max(highest_tip + SILENT_HEIGHTS, log_height, *vote_heights) + 1, highest_tip)

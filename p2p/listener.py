@@ -35,6 +35,8 @@ from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.net.connection_slots import ConnectionSlots
 from consilium.runtime.net.listener import PortListener
 
+UNKNOWN_CALLER_S: Final = 30.0
+"""How long the listener remembers that a node with an unknown key tried to connect."""
 FAILURE_LOG_INTERVAL_S: Final = 10.0
 """The minimum interval between logged handshake failures. All failures are counted."""
 REQUEST_LINE_BYTES_MAX: Final = 1_024
@@ -92,6 +94,7 @@ class Listener:
         self._metrics = metrics
         self._silent_until_s = 0.0
         self._suppressed_count = 0
+        self._unknown_caller = "", 0.0
         self._admissions: dict[object, _Admission] = {}
         self._slots: ConnectionSlots[asyncio.Task[None]] = ConnectionSlots(
             policy.handshakes_max, policy.handshakes_per_host_max, policy.handshakes_fair, random.choice
@@ -112,6 +115,12 @@ class Listener:
         )
         self._port_listener = PortListener("p2p", address.host, address.port)
         self.port: int = self._port_listener.port
+
+    @property
+    def unknown_caller(self) -> str:
+        """The host from which a node with an unknown key has recently tried to connect, or an empty string."""
+        host, expires_s = self._unknown_caller
+        return host if asyncio.get_running_loop().time() < expires_s else ""
 
     async def run(self, group: asyncio.TaskGroup) -> None:
         """Accept until cancelled; each connection is a task of the group."""
@@ -171,6 +180,8 @@ class Listener:
                     self._release_slot()
                     serve = await self._greet(key, admission)
             except (TimeoutError, OSError, aiohttp.ClientError) as error:
+                if isinstance(error, ssl.SSLCertVerificationError):
+                    self._unknown_caller = host, asyncio.get_running_loop().time() + UNKNOWN_CALLER_S
                 self._record_failure("p2p.handshake_failed", host, str(error) or "timeout")
             except PeerFault as fault:
                 self._record_failure("p2p.handshake_refused", host, fault.reason)

@@ -213,6 +213,11 @@ class Mesh:
         """
         return self.metrics.reconnects + (0 if self._dialer is None else self._dialer.duplicates)
 
+    @property
+    def unknown_caller(self) -> str:
+        """The host from which a node with an unknown key has recently tried to connect, or an empty string."""
+        return "" if self._listener is None else self._listener.unknown_caller
+
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until the condition holds. It is rechecked whenever a peer connects, disconnects or is penalised."""
         while not condition():

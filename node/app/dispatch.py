@@ -17,6 +17,7 @@ from consilium.node.app.startup import (
     NodeResources,
 )
 from consilium.node.app.supervision import Supervisor
+from consilium.node.consensus.forks import CAPABILITY as HEADERS
 from consilium.node.consensus.freshness import ASKABLE, KINDS as FRESHNESS_KINDS
 from consilium.node.consensus.restart import KINDS as RESTART_KINDS
 from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
@@ -78,7 +79,7 @@ def build_mesh(
         handler=handler,
         policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
         about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS} {COPIES} "
-        f"{HYBRID} {OPERATORS} {ADDRESSES} {LISTINGS}{pruning}",
+        f"{HYBRID} {OPERATORS} {ADDRESSES} {LISTINGS} {HEADERS}{pruning}",
     )
 
 

@@ -30,6 +30,7 @@ from consilium.node.consensus.broadcast import Broadcasts
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.evidence_reporter import EvidenceQueue, EvidenceReporter
 from consilium.node.consensus.executor import Commit
+from consilium.node.consensus.forks import ForkWatch
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.inbox import Inbox
 from consilium.node.consensus.joining import Joining
@@ -71,6 +72,7 @@ class Kernel:
     synchroniser: Synchroniser
     snapshots: Snapshots
     freshness: Freshness
+    forks: ForkWatch
     restart: Restart
     coordinator: RecoveryCoordinator
     recovery: RecoveryService
@@ -116,7 +118,7 @@ def build_kernel(
         clock_ms=clock.host_ms,
         test_ahead_ms=resources.test_ahead_ms,
         staleness_max_ms=config.custodian.release_staleness_max_ms,
-        hold_reason=lambda: recovery.hold(),
+        hold_reason=lambda: forks.problem or recovery.hold(),
     )
     clock.follow(freshness.time.now_ms)
     synchroniser = Synchroniser(
@@ -139,6 +141,14 @@ def build_kernel(
         on_commit=on_commit,
         seal_delay_s=config.mempool.batch_delay_ms / 1000,
     )
+    forks = ForkWatch(
+        executor=executor,
+        replica=replica,
+        sender=mesh,
+        capabilities_of=mesh.about_peer,
+        names=members.all_names,
+        settled_ms=resources.fork_settled_ms,
+    )
     router = Router(
         inbox=inbox,
         driver=driver,
@@ -148,6 +158,7 @@ def build_kernel(
         peers=peers,
         read_throttle=read_throttle,
         checker=checker,
+        forks=forks,
     )
 
     # Transactions: those of clients, and the node's own.
@@ -204,7 +215,11 @@ def build_kernel(
         key=key.public,
         data_dir=config.data_dir,
         names=members.all_names,
-        peer_tips=lambda: {peer: synchroniser.tip_of(peer) for peer in mesh.connected()},
+        peer_tips=lambda: {peer: forks.peer_heights.get(peer, 0) for peer in mesh.connected()},
+        silent_peers=lambda: (
+            {peer.key for peer in mesh.peers()} - (mesh.connected() & forks.peer_heights.keys())
+        ),
+        unknown_caller=lambda: mesh.unknown_caller,
     )
     snapshots = Snapshots(
         settings=snapshot_settings(config),
@@ -230,6 +245,7 @@ def build_kernel(
         synchroniser=synchroniser,
         snapshots=snapshots,
         freshness=freshness,
+        forks=forks,
         restart=restart,
         coordinator=coordinator,
         recovery=recovery,

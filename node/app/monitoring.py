@@ -60,6 +60,7 @@ def build_status(
             "repair": partial(_repair_status, services),
             "letters": institution.private_data_totals,
             "evidence": lambda: kernel.evidence.seen,
+            "forks": kernel.forks.status,
             "voting": kernel.restart.status,
             "recovery": partial(_recovery_status, kernel, services),
             "backup": services.backups.status,

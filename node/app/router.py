@@ -12,6 +12,7 @@ from typing import Final
 from consilium.consensus.io import MessageReceived
 from consilium.consensus.messages import (
     Commit,
+    Decided,
     Message,
     Prepare,
     PrePrepare,
@@ -25,6 +26,7 @@ from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.consensus.censorship import ACCEPT_EVERY_HEIGHTS
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.forks import ForkWatch
 from consilium.node.consensus.inbox import Inbox
 from consilium.node.mempool.pool import Mempool, is_spent
 from consilium.node.mempool.signatures import Checker
@@ -73,7 +75,9 @@ class Router:
         peers: Peers,
         read_throttle: ReadThrottle | None = None,
         checker: Checker | None = None,
+        forks: ForkWatch | None = None,
     ) -> None:
+        self._forks = forks
         self._checker = checker or Checker()
         self._inbox = inbox
         self._driver = driver
@@ -100,6 +104,10 @@ class Router:
                 self._synchroniser.hint(peer, tip.height)
                 if peer in self._executor.context.validators:  # Non-validators request what they lack.
                     self._inbox.report_peer_height(peer, tip.height + 1)
+                if self._forks is not None:
+                    await self._forks.compare_tip(peer, tip)
+            case Kind.HEADER if self._forks is not None:
+                await self._forks.handle(peer, body)
             case Kind.BATCH:
                 await self._handle_batch(peer, body)
             case Kind.BATCH_REQUEST:
@@ -123,6 +131,11 @@ class Router:
             verified_message = await in_verification_thread(
                 verify_message, message, self._executor.context.chain_id, validators
             )
+        if isinstance(message, Decided) and self._forks is not None:
+            parent, header = self._executor.context.parent, message.block.header
+            if header.height == parent.height + 1 and header.parent != parent.hash:
+                await self._forks.report_rival(peer, header, message.certificate)
+                return
         await self._inbox.receive(MessageReceived(verified_message))
 
     async def _handle_batch(self, peer: bytes, body: bytes) -> None:

@@ -14,7 +14,7 @@ from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.config.simulated_clock import node_clock
 from consilium.consensus.limits import ReplicaConfig
-from consilium.consensus.promise import Promise
+from consilium.consensus.promise import STALE_LOG, Promise
 from consilium.consensus.replica import Replica
 from consilium.consensus.restart import NEVER
 from consilium.ingest.classification.institution_table import table_of
@@ -23,6 +23,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.weight import BATCH_WEIGHT_MAX
+from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.executor import Executor
 from consilium.node.custody.custody import CustodyStores
 from consilium.node.membership.keys import node_key
@@ -32,6 +33,8 @@ from consilium.node.recovery.state import RecoveryFile, RecoveryState
 from consilium.node.stores import disk
 from consilium.node.stores.disk import OpenStores, Stores, note_contradiction, open_envelopes, read_genesis
 from consilium.node.stores.encryption import SHARES, VAULT, with_encryption
+from consilium.node.stores.fork_record import require_settled_fork
+from consilium.node.stores.milestone import predates_milestone
 from consilium.node.stores.promises import VoteLogWriter, promise_owner, recall
 from consilium.node.sync.snapshots import SnapshotSettings, StagingFolder
 from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms, wall_ns
@@ -72,6 +75,8 @@ class NodeResources:
     encrypted_stores: dict[str, EncryptedStore]
     custody: CustodyStores
     recovery: RecoveryState
+    fork_settled_ms: int
+    """The time at which the operator last settled a fork, or 0."""
 
     def test_ahead_ms(self) -> int:
         """Return how far a test network's clock is ahead of this machine's."""
@@ -80,7 +85,7 @@ class NodeResources:
 
 def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -> NodeResources:
     """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
-    `clock.*`, `recovery.*`, `classification.bad_table`."""
+    `clock.*`, `recovery.*`, `classification.bad_table`, and Forked if the node has stopped on a fork."""
     table_of(config)  # Report a mistake in the table now, rather than during the next import.
     genesis = read_genesis(config)
     node_key.finish(config)
@@ -93,7 +98,6 @@ def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -
     vault_disk = IsolatedStore(FilteredStore(custody_stores[VAULT]))
     shares_disk = IsolatedStore(custody_stores[SHARES], has_copies=False)
     clock = NodeClock(test_clock or wall_ms)
-    saved_votes, logged_batches = recall(stores.promises, genesis.chain_id)
     ring = stack.enter_context(closing(BucketRing(config.data_dir)))
     chain = ChainStore(
         stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
@@ -105,7 +109,14 @@ def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -
     except Refused as refusal:
         note_contradiction(config, f"{refusal.code}: {refusal.detail}")
         raise
-    saved_votes = recovery.resume_vote_log(recovery_file, saved_votes, VoteLogWriter(stores.promises))
+    vote_log = VoteLogWriter(stores.promises)
+    fork_settled_ms = require_settled_fork(config, chain, vote_log, AnchorIndex(vault_disk).rewind, clock())
+    executor = Executor(chain, plugins.rulebook(), recovery_plans)
+    saved_votes, logged_batches = recall(stores.promises, genesis.chain_id)
+    saved_votes = recovery.resume_vote_log(recovery_file, saved_votes, vote_log)
+    if predates_milestone(config.folder, executor, key.public, saved_votes):
+        saved_votes = STALE_LOG
+        vote_log.keep(saved_votes, no_known_batch)
     recovery.rewind_indexes(recovery_file, chain, AnchorIndex(vault_disk).rewind)
     return NodeResources(
         genesis=genesis,
@@ -115,7 +126,8 @@ def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -
         token=load_token(config.token_path),
         wallet=wallet,
         stores=stores,
-        executor=Executor(chain, plugins.rulebook(), recovery_plans),
+        executor=executor,
+        fork_settled_ms=fork_settled_ms,
         recovery=recovery_file.load(),
         promise=saved_votes,
         promised=logged_batches,

@@ -19,7 +19,9 @@ from consilium.node.app.startup import (
     NodeResources,
 )
 from consilium.node.app.supervision import Supervisor, is_contradiction
+from consilium.node.consensus.forks import Forked
 from consilium.node.stores.disk import note_contradiction
+from consilium.node.stores.fork_record import note_fork
 from consilium.runtime.threads import AGREEMENT, own_threads
 
 _log = structlog.get_logger("consilium.node")
@@ -56,6 +58,7 @@ class Tasks:
             "mesh": kernel.mesh.run,
             "restart": kernel.restart.run,
             "freshness": kernel.freshness.run,
+            "forks": kernel.forks.run,
             "tick": tick,
             "broken": self._until_broken,
         }
@@ -88,7 +91,9 @@ class Tasks:
         for task in tasks:
             if not task.cancelled() and (failure := task.exception()) is not None:
                 error = sole_error(failure)
-                if isinstance(error, Contradicted):
+                if isinstance(error, Forked):
+                    note_fork(self._config, self._resources.executor.store, error)
+                elif isinstance(error, Contradicted):
                     note_contradiction(self._config, str(error))
                 _log.critical(
                     "node.halted", reason=str(error), height=self._resources.executor.store.tip.height

@@ -47,6 +47,7 @@ from consilium.node.membership.keys import node_key
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.history import HistoryFile
 from consilium.node.stores.disk import OpenStores, open_stores
+from consilium.node.stores.milestone import keep_milestone
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.periodic import periodically
 
@@ -74,7 +75,7 @@ async def run_node(
             node = _Node(config, resources, mesh, reloads)
             config = await node.run(stop)
         if (height := node.key_switch_height) is not None:
-            await asyncio.to_thread(node_key.begin, config, height)
+            await asyncio.to_thread(node_key.begin, config, node.floor_for_next_key(height))
         if stop.is_set():
             return
 
@@ -127,6 +128,10 @@ class _Node:
         """The height from which the ledger replaces this node's key with its pending key."""
         return self._services.key_watch.due_height
 
+    def floor_for_next_key(self, first_height: int) -> int | None:
+        """Return the height from which the pending key may vote, or None if its vote log must count as lost."""
+        return self._kernel.restart.floor_for_next_key(first_height)
+
     async def run(self, stop: asyncio.Event) -> Config:
         """Run until `stop` is set or the node must restart. Return the configuration with the ports that it used."""
         mesh, rpc, portal = self._kernel.mesh, self._listeners.rpc, self._listeners.portal
@@ -160,6 +165,7 @@ class _Node:
         tasks = self._services.tasks()
         history = HistoryFile(self._config.data_dir / HISTORY_FILE)
         tasks["status history"] = partial(self._status.keep_history, history)
+        tasks["chain milestone"] = partial(keep_milestone, self._config.folder, self._resources.executor)
         tasks["event loop monitor"] = partial(sample_loop_lag, self._metrics)
         if self._reloads is not None:
             tasks["configuration reload"] = partial(self._reloads.run, self._reload)

@@ -19,9 +19,10 @@ from typing import Any, Final
 import structlog
 
 from consilium.consensus.generations import certified_in, generation_of
-from consilium.consensus.promise import Promise, no_promise
+from consilium.consensus.promise import NEW_LOG, STALE_LOG, Promise, no_promise
 from consilium.consensus.replica import Replica
 from consilium.consensus.restart import (
+    LOSSES,
     REQUEST_BYTES_MAX,
     SEARCHED_HEIGHTS,
     STATUS_BYTES_MAX,
@@ -31,9 +32,9 @@ from consilium.consensus.restart import (
     Verdict,
     VerifiedStatus,
     VoteLogState,
+    assess_log,
     commit_votes_in,
     compact_vote,
-    covers,
     judge,
     latest_votes,
     prepare_votes_in,
@@ -70,7 +71,6 @@ NONCE_BYTES: Final = 16
 RESPONSE_INTERVAL_S: Final = 0.05
 """The minimum time between two responses to the same peer."""
 
-_LOSSES: Final = (VoteLogState.STALE, VoteLogState.LOST)
 _log = structlog.get_logger("consilium.restart")
 
 
@@ -110,7 +110,8 @@ class Restart:
         self._response_received = asyncio.Event()
         self._grace_deadline_s: float | None = None
         self._founding_verdict: Verdict | None = None
-        self._has_noticed_loss = False
+        self._has_stored_loss = vote_log in (None, STALE_LOG)
+        self._has_loss = self._has_stored_loss
         self._answered_at: dict[bytes, float] = {}
         self.verdict: Verdict | None = None
         """The result of the check, or None while it is running."""
@@ -129,15 +130,16 @@ class Restart:
         context = self._executor.context
         if not self._validates or self._key not in context.validators:
             return ""
-        if self.verdict is None and self._has_noticed_loss:
-            return "its vote log was lost or stale: it must catch up and hear the current validators"
         if self.verdict is None:
-            quorum = context.validators.quorum
             intact_count = sum(peer_status.has_vote_log for peer_status in self._answers.values())
-            return (
-                f"just started: {intact_count} of {quorum} validators with an intact vote log, including this "
+            answers_text = (
+                f"{intact_count} of {context.validators.quorum} validators with an intact vote log, including this "
                 "one, have answered"
             )
+            if not self._has_loss:
+                return f"just started: {answers_text}"
+            reason = "its vote log was lost or stale: it must catch up and hear the current validators"
+            return f"{reason} ({answers_text})" if intact_count < context.validators.quorum else reason
         if context.height < self.verdict.floor:
             return (
                 f"its vote log was {self.verdict.memory.value}: it votes from height {self.verdict.floor} on"
@@ -146,18 +148,19 @@ class Restart:
 
     @property
     def remembers(self) -> bool:
-        """Whether this validator has a vote log and its chain has reached that log's height."""
+        """Whether the vote log exists and lacks no known vote, and the chain has reached that log's height."""
         return self._has_reliable_log(self._executor.store.tip.height)
 
-    @property
-    def trusts_vote_log(self) -> bool:
-        """Whether this validator has a vote log, its chain has reached that log's height, and no peer has reported a
-        vote that is missing from the log.
+    def floor_for_next_key(self, first_height: int) -> int | None:
+        """Return the height from which a replacement key may vote, or None if that key needs a restart check as well.
+
+        A backup can contain a pending key that has voted since, so the new key inherits a loss of the old key's log.
         """
-        reported_votes = [vote for peer_status in self._answers.values() for vote in peer_status.votes]
-        return self.remembers and (
-            self.verdict is not None or all(covers(self._vote_log, vote) for vote in reported_votes)
-        )
+        if self.verdict is not None and self.verdict.memory in LOSSES:
+            return max(first_height, self.verdict.floor)
+        if self._vote_log is None or (self.verdict is None and self._has_loss):
+            return None
+        return max(first_height, self._vote_log.height)
 
     async def run(self) -> None:
         """Run the restart check and get the validator voting again, then idle until cancelled."""
@@ -174,18 +177,25 @@ class Restart:
                     await self._response_received.wait()
             except TimeoutError:
                 pass
+        if check_result.memory is not VoteLogState.INTACT:
+            await self._store_floor(check_result.floor)
         self.verdict = check_result
         _log.info(
             "restart.memory", memory=check_result.memory.value, floor=check_result.floor, top=check_result.top
         )
-        if self._vote_log is None:
-            # Write an empty vote log entry now. Otherwise a validator that never got to vote would look as if it
-            # had lost its disk at the next start, and would abstain.
-            empty_vote_log = no_promise(check_result.floor, self._executor.context.generation)
-            await asyncio.to_thread(self._persister.keep, empty_vote_log, no_known_batch)
         self._inbox.vote_from(check_result.floor)
-        if self._submitter is not None and check_result.memory in _LOSSES:
+        if self._submitter is not None and check_result.memory in LOSSES:
             await self._report_lost_vote_log(check_result, self._submitter)
+
+    async def _store_floor(self, floor: int) -> None:
+        """Start the vote log at the floor, so that the next start keeps it, whichever peers answer then."""
+        empty_vote_log = no_promise(floor, self._executor.context.generation)
+        await asyncio.to_thread(self._persister.keep, empty_vote_log, no_known_batch)
+
+    async def _store_loss(self) -> None:
+        """Mark the vote log as stale, because the peer that proved it may be away at the next start."""
+        await asyncio.to_thread(self._persister.keep, STALE_LOG, no_known_batch)
+        self._has_stored_loss = True
 
     # Sending status requests
 
@@ -231,30 +241,38 @@ class Restart:
         if status.nonce != self._nonce or self.verdict is not None:
             return
         context = self._executor.context
-        if not context.admits(status.header.height, certified_in(status.certificate)):
-            return  # A recovery discarded the peer's tip.
         verified_status = await asyncio.to_thread(
             verify_status, status, self._key, context.chain_id, self._trusted_validator_sets()
         )
-        self._synchroniser.hint(peer, status.header.height)
-        if verified_status is not None:
-            verified_status = replace(verified_status, votes=self._current_votes(verified_status.votes))
-            self._answers[peer] = verified_status.merged_with(self._answers.get(peer))
-            self._response_received.set()
+        if self.verdict is not None:
+            return  # The check has ended meanwhile.
+        # This validator's own signatures are evidence even if the peer's tip is unverifiable or was discarded.
+        self._add_own_votes(status.said)
+        if context.admits(status.header.height, certified_in(status.certificate)):
+            self._synchroniser.hint(peer, status.header.height)
+            if verified_status is not None:
+                self._answers[peer] = replace(verified_status, votes=())
+        self._response_received.set()
+
+    def _add_own_votes(self, votes: Iterable[Said]) -> None:
+        """Update this validator's own status with its tip and these verified votes, and assess its log again."""
+        own_status = VerifiedStatus(self._executor.store.tip.height, self._current_votes(votes))
+        self._answers[self._key] = own_status.merged_with(self._answers.get(self._key))
+        self._has_loss |= assess_log(self._vote_log, self._answers.values()) in LOSSES
 
     async def _compute_verdict(self) -> Verdict | None:
         status = await asyncio.to_thread(self._build_status, self._nonce, self._key, [])
         # Another thread commits blocks, so read the height before the validator sets, and the store's tip after them.
         known_tip, validator_sets = self._executor.context.height - 1, self._executor.coming_validators()
         # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
-        own_status = VerifiedStatus(self._executor.store.tip.height, self._current_votes(status.said))
-        self._answers[self._key] = own_status.merged_with(self._answers.get(self._key))
-        check_result = judge(self._vote_log, self._answers, validator_sets)
-        if check_result is not None and check_result.memory in _LOSSES:
-            self._has_noticed_loss = True
-            answers = {key: answer.counted_up_to(known_tip) for key, answer in self._answers.items()}
-            check_result = judge(self._vote_log, answers, validator_sets)
-        if any(peer_status.votes for peer_status in self._answers.values()):
+        self._add_own_votes(status.said)
+        has_voted, answers = bool(self._answers[self._key].votes), self._answers
+        if self._has_loss:
+            answers = {key: answer.counted_up_to(known_tip) for key, answer in answers.items()}
+            if has_voted and not self._has_stored_loss:
+                await self._store_loss()
+        check_result = judge(self._vote_log, answers, validator_sets, self._key)
+        if has_voted:
             return check_result
         # A quorum that knew no block and no vote from this validator is conclusive. Blocks decided during the grace
         # period say nothing about its vote log.
@@ -330,7 +348,9 @@ class Restart:
         if self.verdict is not None and self.verdict.memory is not VoteLogState.INTACT:
             return tip_height + 1 >= self.verdict.floor
         vote_log = self._vote_log
-        return not self._has_noticed_loss and vote_log is not None and tip_height + 1 >= vote_log.height
+        if vote_log == NEW_LOG and tip_height > 0:
+            return False
+        return not self._has_loss and vote_log is not None and tip_height + 1 >= vote_log.height
 
     def _validator_index(self, store: ChainStore, key: bytes, height: int) -> int | None:
         """Return a validator's index at a height, or None if it is not in that height's set or the set is unknown."""

@@ -22,8 +22,10 @@ from consilium.ledger.block import (
     BLOCK_BYTES_MAX,
     BLOCK_PAYLOAD_BYTES_MAX,
     CERTIFICATE_BYTES_MAX,
+    HEADER_BYTES_MAX,
     Block,
     CommitCertificate,
+    Header,
 )
 from consilium.node.peers import snapshot_messages
 
@@ -60,6 +62,7 @@ class Kind(IntEnum):
     OPERATOR_SIGNATURES = 13
     ADDRESS_REQUEST = 14
     ADDRESS_RESPONSE = 15
+    HEADER = 16
     ENVELOPE_REQUEST = 20
     ENVELOPE_PIECE = 21
     LETTER_ASK = 22
@@ -93,6 +96,17 @@ class Tip(codec.Wire, frozen=True):
 
     height: codec.Uint
     hash: codec.Bytes32
+
+
+class HeaderMessage(codec.Wire, frozen=True):
+    """A header of the sender's chain, with its certificate unless that is pruned.
+
+    The recipient answers a request with its own header of the same height.
+    """
+
+    header: Header
+    certificate: CommitCertificate | None
+    is_request: bool
 
 
 class BatchRequest(codec.Wire, frozen=True):
@@ -139,6 +153,7 @@ class Blocks(codec.Wire, frozen=True):
 LIMITS: Final[dict[int, int]] = {
     Kind.CONSENSUS: MESSAGE_BYTES_MAX,
     Kind.TIP: 64,
+    Kind.HEADER: HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + LENGTH_BYTES,
     Kind.BATCH: BATCH_BYTES_MAX,
     Kind.BATCH_REQUEST: 16 + BLOCK_BATCHES_MAX * 34,
     Kind.BLOCKS_REQUEST: 32,

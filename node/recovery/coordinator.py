@@ -143,13 +143,10 @@ class RecoveryCoordinator:
     def is_halted(self) -> bool:
         """Whether too few validators can vote to form a quorum, because some have lost their vote logs or approved a
         recovery.
-
-        A missing vote log does not count at genesis, when no validator has one yet.
         """
         context = self._executor.context
         is_affected = any(
-            notice.pending is not None or (not notice.remembers and context.parent.height > 0)
-            for notice in self.notices.values()
+            notice.pending is not None or not notice.remembers for notice in self.notices.values()
         )
         return is_affected and self.voters < context.validators.quorum
 
@@ -339,7 +336,7 @@ class RecoveryCoordinator:
         return (
             self._executor.context.parent.hash == plan.block_hash
             and self._replica.sealed_height == plan.height
-            and self._restart.trusts_vote_log
+            and self._restart.remembers
             and not self.unconfirmed
             and not self.lacks_certificate
         )

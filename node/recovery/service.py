@@ -13,6 +13,7 @@ from typing import Any, Final
 import structlog
 
 from consilium.consensus.recovery import Recovery
+from consilium.consensus.restart import could_decide_without
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.executor import Executor
@@ -30,6 +31,8 @@ class RecoveryService:
     """Connects a coordinator to the node's operator.
 
     `names` has the nodes' names by key, and `peer_tips` returns the height that each connected peer claims.
+    `silent_peers` returns the known nodes that claim none, and `unknown_caller` the host of an unknown node that is
+    trying to connect.
     """
 
     def __init__(
@@ -41,6 +44,8 @@ class RecoveryService:
         data_dir: Path,
         names: Callable[[], Mapping[bytes, str]],
         peer_tips: Callable[[], Mapping[bytes, int]],
+        silent_peers: Callable[[], Iterable[bytes]] = tuple,
+        unknown_caller: Callable[[], str] = str,
     ) -> None:
         self._coordinator = coordinator
         self._executor = executor
@@ -48,6 +53,8 @@ class RecoveryService:
         self._data_dir = data_dir
         self._names = names
         self._peer_tips = peer_tips
+        self._silent_peers = silent_peers
+        self._unknown_caller = unknown_caller
         self._last_refusal: dict[str, str] | None = None
 
     async def run(self) -> None:
@@ -104,6 +111,8 @@ class RecoveryService:
         heard_keys = [
             key for key, notice in notices.items() if not own_notice or notice.digest == own_notice.digest
         ]
+        intact_keys = [key for key, notice in notices.items() if notice.remembers]
+        may_have_grown = self._coordinator.is_halted and could_decide_without(intact_keys, context.validators)
         section = {
             "generation": context.generation,
             "halted": self._coordinator.is_halted,
@@ -115,6 +124,8 @@ class RecoveryService:
             "ahead": self._display_names(
                 key for key, peer_height in heights_by_peer.items() if peer_height > context.parent.height
             ),
+            "may_have_grown": may_have_grown,
+            "possible_validators": self._possible_validators() if may_have_grown else [],
             "approved_height": None if pending_plan is None else pending_plan.height,
             "approved_by": self._display_names(
                 key for key, plan in plans_by_key.items() if plan == pending_plan
@@ -135,6 +146,12 @@ class RecoveryService:
             **section,
             "problem": _problem(section, self._coordinator.voters, self._display_names(plans_by_key)),
         }
+
+    def _possible_validators(self) -> list[str]:
+        """Return the unheard nodes that may have become validators in blocks which this node has lost."""
+        validators = self._executor.context.validators
+        names = self._display_names(key for key in self._silent_peers() if key not in validators)
+        return [*names, host] if (host := self._unknown_caller()) else names
 
     def _describe(self, recovery: Recovery) -> dict[str, Any]:
         plan, confirmed_institutions = recovery.plan, recovery.confirmed_by
@@ -169,6 +186,13 @@ def _problem(section: Mapping[str, Any], voter_count: int, approving_names: list
         )
     if not section["halted"]:
         return ""
+    if section["may_have_grown"] and section["ahead"]:
+        return f"vote logs were lost, and this node needs the later blocks of {', '.join(section['ahead'])}"
+    if section["possible_validators"]:
+        return (
+            f"vote logs were lost, and this node waits for {', '.join(section['possible_validators'])}, because they "
+            "may be the current validators: start them, and add any missing cards with `consilium node join`"
+        )
     causes = {
         "lost vote logs": section["lost_vote_logs"],
         "approving a recovery": approving_names,
@@ -176,6 +200,10 @@ def _problem(section: Mapping[str, Any], voter_count: int, approving_names: list
     }
     causes_text = "; ".join(f"{cause}: {', '.join(names)}" for cause, names in causes.items() if names)
     first_step = "start the other nodes, and if that is not enough, " if section["absent"] else ""
+    if section["may_have_grown"]:
+        first_step = (
+            f"add the cards of any members that joined after this node's last block, or else {first_step}"
+        )
     return (
         f"the chain has halted, because {voter_count} validators can vote and {section['quorum']} are "
         f"needed ({causes_text}): {first_step}every operator runs `consilium network recover DIR`"

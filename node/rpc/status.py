@@ -43,7 +43,7 @@ PRUNES: Final = "prunes"
 
 PROBLEMS: Final = ("error", "problem", "certificate", "warning")
 """The section keys that report a problem if they are set."""
-WARNING_SECTIONS: Final = ("recovery", "block_time", "backup", "licences", "applications")
+WARNING_SECTIONS: Final = ("forks", "recovery", "block_time", "backup", "licences", "applications")
 """The sections whose `warning` a healthy node shows in its summary, most urgent first."""
 
 
@@ -70,7 +70,7 @@ class NodeStatus:
     custody: Custody
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
-    `replication`, `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
+    `replication`, `letters`, `evidence`, `forks`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
     `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses`, `applications` and `portal`.
     """
     clock_ms: Callable[[], int]
@@ -163,6 +163,8 @@ class NodeStatus:
             return self.sections.get(name, dict)() if value is None or "error" in value else value
 
         context, synchroniser = self.executor.context, self.synchroniser
+        if fork_problem := section("forks").get("problem"):
+            return False, str(fork_problem)
         if self.executor.missing is not None:
             return False, _missing_rules_message(self.executor.missing.detail)
         if missing_rules := section("sync").get("missing_rules"):

@@ -19,6 +19,7 @@ from consilium.client.crypto.envelope import envelope_digest, envelope_hasher
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
 from consilium.config.outbound import outbound_of
+from consilium.consensus.promise import NEW_LOG
 from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_BYTES_MAX, Block
 from consilium.ledger.errors import InvariantBroken, Refused
@@ -86,15 +87,18 @@ def read_genesis(config: Config) -> Genesis:
     return genesis_from_json(read_edited(config.genesis_path, GENESIS_BYTES_MAX))
 
 
-def init_stores(config: Config) -> None:
+def init_stores(config: Config, *, is_first_join: bool = False) -> None:
     """Create a new node's stores: the chain with genesis executed, the vote log, the vault and the shares.
+
+    With `is_first_join`, the vote log states that the node has never voted, which lets it found the network. Otherwise
+    the log counts as lost, and the node waits for the current validators.
 
     On failure it removes what it created, so it can be retried. Raises Refused `store.exists`, `rules.missing`,
     `genesis.malformed`, `config.*`, and the codes of `runtime.disk_errors`.
     """
     new_folders = [config.data_dir / name for name in FOLDERS if not names_in(config.data_dir / name)]
     try:
-        _make_stores(config)
+        _make_stores(config, is_first_join)
     except BaseException:
         for folder in new_folders:
             shutil.rmtree(folder, ignore_errors=True)
@@ -107,7 +111,7 @@ def require_stores(config: Config) -> None:
         raise Refused("store.missing", f"no store in {config.data_dir}{unmounted(config.data_dir)}")
 
 
-def _make_stores(config: Config) -> None:
+def _make_stores(config: Config, is_first_join: bool) -> None:
     genesis = read_genesis(config)
     key = load_node_key(config.key_path)
     outcome = _genesis_outcome(genesis)
@@ -119,7 +123,10 @@ def _make_stores(config: Config) -> None:
         _make_custody_store(config, VAULT_FOLDER)
         _make_custody_store(config, SHARES_FOLDER)
         owner = promise_owner(genesis.chain_id, key.public)
-        stack.callback(PromiseStore(folder / PROMISE_FOLDER, owner, create=True).close)
+        vote_log = PromiseStore(folder / PROMISE_FOLDER, owner, create=True)
+        stack.callback(vote_log.close)
+        if is_first_join:
+            vote_log.save(codec.encode(NEW_LOG.votes))
 
 
 def _make_custody_store(config: Config, store_name: str) -> None:

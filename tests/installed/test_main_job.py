@@ -1,6 +1,7 @@
 """The installed wheel does the product's main job in strict mode, through documented commands and routes alone."""
 
 import asyncio
+import shutil
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -85,6 +86,11 @@ async def employ_doctor(terminal, stack, provider, node, name):
         f"gateway clients add growth --node {node} --name EHR --redirect {BACK} --scope user/*.cruds"
     )
     await terminal.consilium(f"credentials issue --node {ISSUER} --subject {identity} --until 1y --yes")
+    return await start_shift(terminal, stack, provider, node, name, identity)
+
+
+async def start_shift(terminal, stack, provider, node, name, identity):
+    """Start an institution's gateway, which `stack` stops, and log its doctor in."""
     fhir = (await stack.enter_async_context(terminal.gateway(node)))["url"]
     http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))
     provider.subject = name
@@ -142,6 +148,20 @@ async def opt_out(terminal, author, reader, patient_id, delivery):
     )
     for consent in await terminal.consilium(f"consent list --node {HOSPITAL} --patient {patient_id}"):
         await terminal.consilium(f"consent revoke {consent['consent']} {wallet}")
+
+
+async def replace_lost_disk(terminal):
+    """Delete the founding hospital's data, follow the runbook, and check that its node votes on the same chain."""
+    await terminal.consilium("cluster stop network --only 0")
+    shutil.rmtree(terminal.folder / HOSPITAL / "data")
+    await terminal.consilium(f"node join {HOSPITAL} --genesis {HOSPITAL}/genesis.json --data-lost")
+    await terminal.consilium("cluster start network")
+    assert (await terminal.consilium(f"node wait-repaired {HOSPITAL}"))["repaired"]
+    own_status, _ = await eventually(
+        lambda: asyncio.gather(*(terminal.consilium(f"node status {node}") for node in (HOSPITAL, CLINIC))),
+        lambda statuses: statuses[0]["tip_hash"] == statuses[1]["tip_hash"],
+    )
+    assert (own_status["voting"]["memory"], own_status["voting"]["silent"]) == ("lost", "")
 
 
 async def share_and_erase(terminal, author, reader, patient_id, delivery, *, opts_out):
@@ -208,10 +228,17 @@ async def test_a_patient_shares_revokes_and_erases_the_records_that_a_hospital_r
         await create_network(terminal, provider, mllp_port)
         stack.push_async_callback(terminal.consilium, "cluster stop network")
         await terminal.consilium("cluster start network")
-        author = await employ_doctor(terminal, stack, provider, HOSPITAL, "kim")
+        shift = await stack.enter_async_context(AsyncExitStack())
+        author = await employ_doctor(terminal, shift, provider, HOSPITAL, "kim")
         reader = await employ_doctor(terminal, stack, provider, CLINIC, "lee")
         for delivery in deliveries:
             patient_id = await receive(terminal, author, mllp_port, delivery)
+            if delivery is deliveries[-1]:
+                await eventually(partial(author.values, patient_id, delivery.loinc_code))
+                await shift.aclose()
+                await terminal.consilium(f"node wait-repaired {HOSPITAL}")
+                await replace_lost_disk(terminal)
+                author = await start_shift(terminal, shift, provider, HOSPITAL, "kim", author.identity)
             await share_and_erase(
                 terminal, author, reader, patient_id, delivery, opts_out=delivery is deliveries[0]
             )

@@ -27,6 +27,9 @@ TWO_LOSSES = "restart", f"{LOST_LOGS} HEIGHTS=4"
 SET_CHANGE = "validators", f"{BYZANTINE} HEIGHTS=4"
 SET_CHANGE_WITH_LOSSES = "validators", "LOST_LOGS=1 HEIGHTS=4"
 SHORT_SET_CHANGE_WITH_LOSSES = "validators", "LOST_LOGS=1 HEIGHTS=3"
+SOLE_FOUNDER = "growth", "FOUNDERS=1"
+THREE_FOUNDERS = "growth", "FOUNDERS=7 LOSSES=1"
+GROWTH_TO_FOUR = "growth", "FOUNDERS=7 N=4 HEIGHTS=3 LOSSES=1"
 ONE_RECOVERY = "generations", f"{BYZANTINE} HEIGHTS=1"
 
 SMALL_BOUNDS = [
@@ -38,6 +41,9 @@ SMALL_BOUNDS = [
     TWO_LOSSES,
     SET_CHANGE,
     SHORT_SET_CHANGE_WITH_LOSSES,
+    SOLE_FOUNDER,
+    THREE_FOUNDERS,
+    GROWTH_TO_FOUR,
     ONE_RECOVERY,
 ]
 LARGER_BOUNDS = [
@@ -55,6 +61,7 @@ LARGER_BOUNDS = [
 TWO_DECISIONS = "decided==certified_block"
 FORK = "is_forked"
 LOW_FLOOR = ">open_height"
+REPEATED_VOTE = "voters["
 DEADLOCK = "next_timer<"
 TOO_MANY_VIEWS = "<last_view"
 REJECTED_PROPOSAL = "is_justified"
@@ -217,10 +224,6 @@ RESTART_MUTANTS = [
         LOW_FLOOR,
         ("has_reached_floor(peer)", "true"),
     ),
-    Mutant("a network with blocks passes as new", TWO_LOSSES, LOW_FLOOR, (" && (top) == 0", "")),
-    Mutant(
-        "a network with a reported vote passes as new", TWO_LOSSES, LOW_FLOOR, (" && (reported) == 0", "")
-    ),
     Mutant(
         "a restart counts tips that the validator lacks",
         SHORT_SET_CHANGE_WITH_LOSSES,
@@ -248,6 +251,24 @@ RESTART_MUTANTS = [
         ("((height) == CHANGE_HEIGHT -> set_chosen_by(block) : decided_set))", "set_chosen_by(block))"),
     ),
     Mutant("a validator votes twice at a height", SET_CHANGE, FORK, (" && !HAS(voted, me)", "")),
+]
+NEW_LOG_AFTER_LOSS = "log[_pid] = NO_LOG;", "log[_pid] = (backup == 0 -> 1 : NO_LOG);"
+NO_WITNESS = "&& ((is_intact) ||", "&& (true ||"
+GROWTH_MUTANTS = [
+    Mutant("a sole founder founds again on an empty disk", SOLE_FOUNDER, REPEATED_VOTE, NEW_LOG_AFTER_LOSS),
+    Mutant("an empty disk and a late founder found again", THREE_FOUNDERS, REPEATED_VOTE, NEW_LOG_AFTER_LOSS),
+    Mutant("a restored sole founder is its own quorum", SOLE_FOUNDER, REPEATED_VOTE, NO_WITNESS),
+    Mutant("one of three validators trusts a lagging peer", THREE_FOUNDERS, REPEATED_VOTE, NO_WITNESS),
+    Mutant(
+        "votes beside a tip of an unknown set are dropped",
+        GROWTH_TO_FOUR,
+        REPEATED_VOTE,
+        ("/* whichever set signed the tip */", "&& can_verify_tip(me, peer)"),
+    ),
+    Mutant("a noticed loss is not stored", THREE_FOUNDERS, REPEATED_VOTE, ("; log[me] = NO_LOG", "")),
+    Mutant(
+        "the floor is not stored", THREE_FOUNDERS, REPEATED_VOTE, ("log[me] : floor[me]);", "log[me] : 1);")
+    ),
 ]
 RECOVERY_MUTANTS = [
     Mutant(
@@ -305,7 +326,7 @@ RECOVERY_MUTANTS = [
         ("~(witnesses)) >= QUORUM", "~(witnesses)) > QUORUM"),
     ),
 ]
-MUTANTS = VOTING_MUTANTS + PROGRESS_MUTANTS + RESTART_MUTANTS + RECOVERY_MUTANTS
+MUTANTS = VOTING_MUTANTS + PROGRESS_MUTANTS + RESTART_MUTANTS + GROWTH_MUTANTS + RECOVERY_MUTANTS
 
 # These keep the protocol's rules, and each lifts a condition that consensus/README.md states.
 LIMITS = [

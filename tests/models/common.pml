@@ -32,14 +32,14 @@ byte byzantine;
 /* restart.py: `judge`. `top` is the highest tip in the answers, and `reported` the height of the latest reported vote.
    `is_covered` means that the vote log covers every reported vote. */
 #define SILENT_HEIGHTS 2
-#define IS_NEW_NETWORK(has_log, top, reported) (!(has_log) && (top) == 0 && (reported) == 0)
 /* The answers that count towards the quorum. `holders` have a vote log, and the requester has the tips of `reached`. */
-#define COUNTED(has_log, is_covered, top, reported, answers, holders, reached) \
-  (IS_NEW_NETWORK(has_log, top, reported) -> (answers) : ((has_log) && (is_covered) -> (holders) : (holders) & (reached)))
+#define COUNTED(has_log, is_covered, holders, reached) ((has_log) && (is_covered) -> (holders) : (holders) & (reached))
+/* After a loss, the requester and the validators that have not answered must not be a quorum. */
+#define HAS_ANSWERED(me, is_intact, counted, validators) (IS_QUORUM(counted, validators) \
+  && ((is_intact) || SIZE((validators) & (BIT(me) | ~((counted) | byzantine))) < QUORUM(validators)))
 #define FLOOR(has_log, log_height, is_covered, top, reported) \
-  (IS_NEW_NETWORK(has_log, top, reported) -> 1 : \
   ((has_log) && (is_covered) -> MAX((top) + 1, log_height) : \
-  MAX(MAX((top) + SILENT_HEIGHTS, reported), log_height) + 1))
+  MAX(MAX((top) + SILENT_HEIGHTS, reported), log_height) + 1)
 
 /* recovery.py: `Recovery.may_have_lost_blocks`. */
 #define MAY_HAVE_LOST_BLOCKS(witnesses, validators) (SIZE((validators) & ~(witnesses)) >= QUORUM(validators))

@@ -97,41 +97,37 @@ proctype Replica(byte me) {
 #define LOSS_AFTER_UNNOTICED 0
 #endif
 
-hidden byte peer, answers, holders, reached_peers, top, log_height, is_covered, is_founding, is_exempt, is_unnoticed;
+hidden byte peer, answers, holders, reached_peers, top, log_height, is_covered, is_unnoticed;
 
 /* node/consensus/restart.py. All answers arrive at once, because a later answer could only raise the floor. Every peer
    whose tip is at most `tip_max` answers, because fewer answers with the same highest tip give the same floor or none.
    A Byzantine validator answers too, and reports nothing. */
 inline collect_answers() {
-  answers = 0; reached_peers = 0; top = 0;
+  reached_peers = 0; top = 0;
   holders = BIT(FORGETFUL); /* The requester always counts itself. */
   for (peer : 0 .. N - 1) {
     if /* `verify_status` ignores a tip that an unknown set has signed. */
     :: tip[peer] <= tip_max && (tip[peer] <= tip[FORGETFUL] || knows_set(tip[peer])) ->
-      answers = answers | BIT(peer);
       holders = holders | (has_reached_floor(peer) -> BIT(peer) : 0); /* `Status.remembers` */
       reached_peers = reached_peers | (tip[peer] <= tip[FORGETFUL] -> BIT(peer) : 0); /* `counted_up_to` */
       top = MAX(top, tip[peer])
     :: else
     fi
   }
-  is_founding = IS_NEW_NETWORK(has_log, top, reported)
+  skip
 }
 
 inline judge() {
   log_height = (has_log -> tip[FORGETFUL] : 0);
   is_covered = reported <= log_height;
-  answers = COUNTED(has_log, is_covered, top, reported, answers, holders, reached_peers);
-  /* A network can look new in its first two heights, or later if another wiped validator completes the quorum.
-     A reported vote must rule that out. */
-  is_exempt = is_founding && reported == 0 && (open_height <= 2 || !IS_QUORUM(holders, validators_at(1)));
+  answers = COUNTED(has_log, is_covered, holders, reached_peers);
   if
   :: IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 1)) && IS_QUORUM(answers, validators_at(tip[FORGETFUL] + 2)) ->
     floor[FORGETFUL] = FLOOR(has_log, log_height, is_covered, top, reported);
     has_log = has_log && is_covered; /* A stale log is as good as none. */
-    is_unnoticed = has_log || is_exempt;
+    is_unnoticed = has_log;
 #ifndef FORKS_ONLY
-    assert(has_log || floor[FORGETFUL] > open_height || is_exempt)
+    assert(has_log || floor[FORGETFUL] > open_height)
 #endif
   :: else -> floor[FORGETFUL] = NEVER; is_unnoticed = has_log
   fi

@@ -34,7 +34,7 @@ inline check_may_vote() {
 
 active proctype Check() {
   byte me, known_validators, approvers, witnesses, holders, reached, answers, current_set, next_set;
-  bool is_suspended, is_reported_lossy, has_lost_log, is_covered;
+  bool is_suspended, is_reported_lossy, has_lost_log, has_log, is_covered;
   mtype sent_kind;
   int index, vote_view, vote_block, claim_view, chosen_floor, log_height, top, reported;
   end: do
@@ -62,11 +62,12 @@ active proctype Check() {
       copy_votes(durable[me], observed);
       floor[me] = NEVER
     }
-  :: steps ? Verdict, me, chosen_floor, log_height, is_covered, top, reported, holders, answers, current_set, next_set,
+  :: steps ? Verdict, me, chosen_floor, log_height, is_covered, top, reported, holders, has_log, current_set, next_set,
     reached -> d_step {
-      answers = COUNTED(log_height, is_covered, top, reported, answers, holders, reached);
-      assert(IS_QUORUM(answers, current_set) && IS_QUORUM(answers, next_set));
-      floor[me] = FLOOR(log_height, log_height, is_covered, top, reported);
+      answers = COUNTED(has_log, is_covered, holders, reached);
+      assert(HAS_ANSWERED(me, has_log && is_covered, answers, current_set));
+      assert(HAS_ANSWERED(me, has_log && is_covered, answers, next_set));
+      floor[me] = FLOOR(has_log, log_height, is_covered, top, reported);
       assert(floor[me] == chosen_floor)
     }
 

@@ -8,6 +8,7 @@ from consilium.consensus import restart
 from consilium.consensus.generations import first_view, generation_of
 from consilium.consensus.io import Decide, Persist, VoteFloor
 from consilium.consensus.messages import Commit, Decided, ViewChange
+from consilium.consensus.promise import NEW_LOG, STALE_LOG
 from consilium.node.consensus import restart as node_restart
 from tests.simulation.host import Host
 from tests.simulation.recovery import RecoveringHost, RecoverySchedule
@@ -48,8 +49,8 @@ class Trace:
     def mask(self, keys):
         return sum(1 << self.cluster.index_of[key] for key in set(keys))
 
-    def judge(self, vote_log, statuses, validator_sets):
-        verdict = restart.judge(vote_log, statuses, validator_sets)
+    def judge(self, vote_log, statuses, validator_sets, requester):
+        verdict = restart.judge(vote_log, statuses, validator_sets, requester)
         self.judged[id(verdict)] = verdict, vote_log, dict(statuses), validator_sets
         return verdict
 
@@ -91,16 +92,16 @@ class Traced:
         """Record the floor, the log's height (0 if there is none), and what the answers said and who gave them."""
         _, vote_log, statuses, validator_sets = self.trace.judged[id(self.restart.verdict)]
         votes, mask = [vote for status in statuses.values() for vote in status.votes], self.trace.mask
-        own_tip = statuses[self.key.public].tip
+        own_tip, top = statuses[self.key.public].tip, max(status.tip for status in statuses.values())
         self.record(
             "Verdict",
             floor,
             0 if vote_log is None else vote_log.height,
             all(restart.covers(vote_log, vote) for vote in votes),
-            max(status.tip for status in statuses.values()),
+            top,
             max((vote.height for vote in votes), default=0),
             mask(key for key, status in statuses.items() if status.has_vote_log),
-            mask(statuses),
+            top == 0 if vote_log == NEW_LOG else vote_log not in (None, STALE_LOG),
             mask(validator_sets[0].keys),
             mask(validator_sets[1].keys),
             mask(key for key, status in statuses.items() if status.tip <= own_tip),

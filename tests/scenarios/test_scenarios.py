@@ -202,7 +202,7 @@ class Player:
                 if other != index and self.council.seats[other].alive:
                     answers[self.council.seats[other].key.public] = self.answer_of(other, index)
             sets = seat.chain.sets[-2:]
-            verdict = judge(seat.promise, answers, sets)
+            verdict = judge(seat.promise, answers, sets, seat.key.public)
             if verdict is None:
                 counted = sum(answer.has_vote_log for answer in answers.values())
                 printed.append(f"{index}: waits: {counted} remember, itself counted, of {sets[0].quorum}")

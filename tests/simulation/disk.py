@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
 
-from consilium.consensus.promise import Votes, decode_votes, no_promise
+from consilium.consensus.promise import NEW_LOG, Votes, decode_votes, no_promise
 from consilium.ledger import codec
 from consilium.storage.kv import MemoryKV, Write
 from consilium.storage.promise import MemoryVoteLog
@@ -94,6 +94,7 @@ class Disk:
         self._effect = effect
         self.chain = DiskKV(genesis, effect)
         self.promises = DiskPromises(effect)
+        self.promises.votes = codec.encode(NEW_LOG.votes)
         self.copies: list[Copy] = []
         self.writes_max: int | None = None
         """So many more writes reach the disk of a process that was killed while it wrote."""
@@ -113,17 +114,13 @@ class Disk:
         del self.copies[:-COPIES_MAX]
 
     def wipe(self) -> None:
-        """A new, empty disk: the node is founded anew."""
+        """Replace the disk with empty stores, as `consilium node join --data-lost` does."""
         self.chain = DiskKV(self._genesis, self._effect)
         self.promises = DiskPromises(self._effect)
 
     def reset_chain(self) -> None:
         """Reset the chain to genesis and keep the vote log, as `consilium node resync` does."""
         self.chain = DiskKV(self._genesis, self._effect)
-
-    def has_blocks(self) -> bool:
-        """Whether the chain has grown beyond genesis."""
-        return self.chain.values() != self._genesis
 
     def restore(self, copy: Copy) -> None:
         """An old backup."""

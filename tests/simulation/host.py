@@ -192,6 +192,7 @@ class Host:
             mempool=self.mempool,
             synchroniser=self.synchroniser,
             peers=peers,
+            forks=self.new_fork_watch(),
         )
         submitter = HostSubmitter(self)
         self.restart = Restart(
@@ -219,6 +220,9 @@ class Host:
         """Return the executor, the vote log entry and its batches."""
         chain_id = self.cluster.founding.chain_id
         return opened(self.disk.chain, chain_id), *recall(self.disk.promises, chain_id)
+
+    def new_fork_watch(self):
+        """Return a subclass's ForkWatch. Its messages would change the recorded schedules of this class."""
 
     def more_tasks(self):
         """Return the coroutines that a subclass runs as well."""

@@ -221,7 +221,7 @@ class RecoverySchedule(Schedule):
     """One or two disasters, each followed by a recovery."""
 
     def __init__(self, seed, nodes, hosts=RecoveringHost):
-        self.outcome = Outcome(seed, nodes, recovery=True)
+        self.outcome = Outcome(seed, nodes, kind="recovery")
         self.world = World(f"consilium/recovery/{nodes}/{seed}")
         self.real_keys, self.liars, self.healed = seed % REAL_KEYS_EVERY == 0, 0, False
         self.cluster = cluster = Cluster(self.world, [hosts] * nodes, nodes, ReplicaConfig(), self.real_keys)
@@ -302,8 +302,6 @@ class RecoverySchedule(Schedule):
             host.crash()
         for host, backup in backups.items():
             host.restore_backup(backup)
-        if not any(host.disk.has_blocks() for host in hosts if host not in absent):
-            absent = []  # Without any block, the other hosts would found the network again.
         self.outcome.faults[f"restored-{len(backups)}"] += 1
         self.outcome.faults["absent"] += len(absent)
         for host in hosts:

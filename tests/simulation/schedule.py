@@ -31,6 +31,7 @@ from tests.simulation.faults import KINDS, Fault, mild
 from tests.simulation.founding import found
 from tests.simulation.host import Host
 from tests.simulation.keys import standing_in
+from tests.simulation.traffic import require_quiet
 from tests.simulation.world import World
 
 HEIGHTS_MIN = 10
@@ -76,8 +77,8 @@ class Outcome:
 
     seed: int
     nodes: int
-    recovery: bool = False
-    """Whether it is a schedule of `recovery.py`."""
+    kind: str = ""
+    """The module of a special schedule, `recovery` or `growth`."""
     trace: str = ""
     violation: str | None = None
     heights: int = 0
@@ -105,7 +106,7 @@ class Outcome:
     @property
     def command(self) -> str:
         """What replays it."""
-        kind = " --recovery" if self.recovery else ""
+        kind = f" --{self.kind}" if self.kind else ""
         return f"scripts/simulate{kind} --seeds {self.seed}..{self.seed} --nodes {self.nodes} --verbose"
 
 
@@ -194,6 +195,8 @@ class Schedule:
             self._must_progress()
         world.run_until(world.now + SETTLE_MS)
         self._compare()
+        if not stalled:
+            require_quiet(cluster)
 
     def _found(self) -> None:
         """Wait until all speak; whoever does not by then counts as faulty, as a liar does."""

@@ -19,6 +19,11 @@ def test_500_simulation_schedules_have_no_violation(seed: int) -> None:
     assert (report["schedules"], report["violations"]) == (500, 0)
 
 
+def test_500_growth_schedules_have_no_violation(seed: int) -> None:
+    report = report_of(f"scripts/simulate --growth --seeds {seed}..{seed + 249} --nodes 4 5")
+    assert (report["schedules"], report["violations"]) == (500, 0)
+
+
 def test_500_twins_scenarios_have_no_violation(seed: int) -> None:
     report = report_of(f"scripts/twins --views 6 --samples 500 --seed {seed}")
     assert (report["scenarios"], report["violations"]) == (500, 0)

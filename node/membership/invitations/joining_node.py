@@ -214,7 +214,7 @@ def _make_stores(config: Config, on_step: StepCallback) -> None:
         staging_node_config = msgspec.structs.replace(
             config.node, data_dir=str(staging_folder), genesis_file=str(config.folder / FIRST_GENESIS)
         )
-        init_stores(msgspec.structs.replace(config, node=staging_node_config))
+        init_stores(msgspec.structs.replace(config, node=staging_node_config), is_first_join=True)
         on_step("stores")
         staging_folder.rename(config.data_dir / RESTORED_FOLDER)
         files.sync_folder(config.data_dir)

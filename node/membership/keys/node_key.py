@@ -63,12 +63,15 @@ def pending_key(config: Config) -> SigningKey:
     return load_node_key(path) if path.exists() else create_node_key(path)
 
 
-def begin(config: Config, height: int) -> None:
-    """Switch to the pending key, which votes from `height`. The node's stores must be closed."""
+def begin(config: Config, height: int | None) -> None:
+    """Switch to the pending key, which votes from `height`. The node's stores must be closed.
+
+    Without a height, the new key's vote log counts as lost.
+    """
     vote_log_folder = config.data_dir / PROMISE_FOLDER
     if pending_key_path(config).exists():
         key = load_node_key(pending_key_path(config)).public
-        write_atomically(vote_log_folder / NOTE_FILE, f"{height} {key.hex()}".encode())
+        write_atomically(vote_log_folder / NOTE_FILE, f"{height or 0} {key.hex()}".encode())
         vote_log_folder.rename(config.data_dir / LEFT_FOLDER)
         sync_folder(config.data_dir)
     finish(config)
@@ -92,7 +95,8 @@ def finish(config: Config) -> None:
     owner = promise_owner(read_genesis(config).chain_id, bytes.fromhex(key_hex))
     vote_log_store = PromiseStore(vote_log_folder, owner, create=True)
     try:
-        VoteLogWriter(vote_log_store).keep(no_promise(int(height_text)), no_known_batch)
+        if height := int(height_text):
+            VoteLogWriter(vote_log_store).keep(no_promise(height), no_known_batch)
     finally:
         vote_log_store.close()
     sync_folder(config.data_dir)

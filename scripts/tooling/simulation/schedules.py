@@ -21,6 +21,7 @@ from itertools import count, islice
 from typing import Any
 
 from scripts.tooling import ROOT, command_line
+from tests.simulation.growth import run_growth
 from tests.simulation.recovery import run_recovery
 from tests.simulation.schedule import Outcome, run_schedule
 
@@ -34,8 +35,9 @@ REPLAYS_AT_ONCE = 200
 REPLAY_TIMEOUT_S = 1_200
 SHOWN_AS_FAILED_MAX = 100
 
-Task = tuple[int, int, bool]
-"""One simulation run: the seed, the number of validators, and whether it is a recovery scenario."""
+Task = tuple[int, int, str]
+"""One simulation run: the seed, the number of validators, and the kind of schedule."""
+RUNNERS = {"": run_schedule, "recovery": run_recovery, "growth": run_growth}
 
 
 def parse() -> argparse.Namespace:
@@ -59,9 +61,14 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--regressions", action="store_true", help="first run every schedule that once failed"
     )
-    parser.add_argument(
-        "--recovery", action="store_true", help="run schedules that lose and recover the quorum"
-    )
+    kinds = parser.add_mutually_exclusive_group()
+    for kind, description in {
+        "recovery": "run schedules that lose and recover the quorum",
+        "growth": "run schedules that grow from their founders, and lose disks",
+    }.items():
+        kinds.add_argument(
+            f"--{kind}", dest="kind", action="store_const", const=kind, default="", help=description
+        )
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--replay-every", type=int, default=50, help="run every Nth schedule twice; 0: none")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
@@ -102,7 +109,7 @@ class Summary:
     def add(self, outcome: Outcome, replay_every: int, is_only_schedule: bool) -> None:
         """Add one schedule's outcome."""
         if replay_every and self.schedules % replay_every == 0:
-            self.replay_traces[outcome.seed, outcome.nodes, outcome.recovery] = outcome.trace
+            self.replay_traces[outcome.seed, outcome.nodes, outcome.kind] = outcome.trace
         self.schedules += 1
         self.heights.append(outcome.heights)
         self.stalled_at_founding += outcome.stalled_at_founding
@@ -160,8 +167,8 @@ class Summary:
 
 
 def run(task: Task, story: bool = False) -> Outcome:
-    seed, node_count, is_recovery = task
-    outcome: Outcome = (run_recovery if is_recovery else run_schedule)(seed, node_count, story)
+    seed, node_count, kind = task
+    outcome: Outcome = RUNNERS[kind](seed, node_count, story)
     return outcome
 
 
@@ -219,9 +226,7 @@ def replay(tasks: list[Task], traces: dict[Task, str], jobs: int) -> list[Task]:
         ]
         for process, batch in zip(processes, batches[start : start + jobs], strict=True):
             if process.stdin is not None:
-                process.stdin.write(
-                    "".join(f"{seed} {nodes} {recovery}\n" for seed, nodes, recovery in batch)
-                )
+                process.stdin.write("".join(f"{seed} {nodes} {kind}\n" for seed, nodes, kind in batch))
                 process.stdin.close()
         for process, batch in zip(processes, batches[start : start + jobs], strict=True):
             replayed_traces = process.stdout.read().split() if process.stdout is not None else []
@@ -238,14 +243,14 @@ def main() -> int:
     if arguments.traces:
         return traces()
     first_seed, _, last_seed = arguments.seeds.partition("..")
-    regression_tasks = [(*regression, False) for regression in regressions()] if arguments.regressions else []
+    regression_tasks = [(*regression, "") for regression in regressions()] if arguments.regressions else []
     seeds = (
         range(int(first_seed), int(last_seed or first_seed) + 1)
         if arguments.minutes is None
         else count(int(first_seed))
     )
     if arguments.verbose:
-        return show([(seed, nodes, arguments.recovery) for seed in seeds for nodes in arguments.nodes])
+        return show([(seed, nodes, arguments.kind) for seed in seeds for nodes in arguments.nodes])
     started_s = time.monotonic()
     summary = Summary()
     if arguments.regressions:
@@ -253,7 +258,7 @@ def main() -> int:
             summary.add(outcome, arguments.replay_every, is_only_schedule=False)
     if not arguments.regressions or arguments.minutes is not None:
         deadline = None if arguments.minutes is None else started_s + arguments.minutes * 60
-        tasks = ((seed, nodes, arguments.recovery) for seed in seeds for nodes in arguments.nodes)
+        tasks = ((seed, nodes, arguments.kind) for seed in seeds for nodes in arguments.nodes)
         is_only_schedule = isinstance(seeds, range) and len(seeds) * len(arguments.nodes) == 1
         for outcome in run_all(tasks, deadline, arguments.at_least, arguments.jobs):
             summary.add(outcome, arguments.replay_every, is_only_schedule)
@@ -271,11 +276,11 @@ def main() -> int:
 
 
 def traces() -> int:
-    """Read lines of the form "seed nodes [True]", run each schedule, and print its trace."""
+    """Read lines of the form "seed nodes [kind]", run each schedule, and print its trace."""
     freeze_garbage_collector()
     for line in sys.stdin:
-        seed, nodes, *recovery = line.split()
-        print(run((int(seed), int(nodes), recovery == ["True"])).trace, flush=True)
+        seed, nodes, *kind = line.split()
+        print(run((int(seed), int(nodes), "".join(kind))).trace, flush=True)
         gc.collect()
     return 0
 

@@ -434,6 +434,13 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "and start the node. The diverged chain is set aside and downloaded again; envelopes and key "
             "shares are kept. If it happens again with the same version, report it with the message above.",
         ),
+        "chain.forked": _entry(
+            "The node stopped, because its validators have also certified a different chain. The changes "
+            "on one of the two chains will be lost.",
+            "Agree with the other operators on which chain continues. If it is theirs, run `consilium network "
+            "lost-changes DIR` and `consilium node resync DIR`. If it is yours, run `consilium node resync DIR "
+            '--keep-chain`. The runbook has the steps under "Two chains".',
+        ),
         "chain.few_archives": _entry(
             "Fewer than two nodes keep all blocks. If the last copy is lost, no auditor can replay the chain, and no "
             "new member can fetch its history.",

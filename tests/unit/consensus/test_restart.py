@@ -24,6 +24,8 @@ from consilium.consensus.messages import (
     sign_view_change,
 )
 from consilium.consensus.promise import (
+    NEW_LOG,
+    STALE_LOG,
     Promise,
     no_promise,
     promise_commit,
@@ -197,12 +199,12 @@ def test_a_quorum_of_both_sets_is_needed_while_the_set_changes() -> None:
     assert judge(no_promise(5), given_, (before, after)) is not None
 
 
-def test_a_missing_log_means_a_new_network_only_if_no_block_or_vote_is_known() -> None:
-    assert judge(None, answers(top=0), SETS) == Verdict(VoteLogState.FOUNDING, 1, 0)
-    assert judge(None, answers(top=1), SETS) == Verdict(VoteLogState.LOST, 4, 1)
+def test_a_new_log_means_a_new_network_only_if_no_block_or_vote_is_known() -> None:
+    assert judge(NEW_LOG, answers(top=0), SETS) == Verdict(VoteLogState.FOUNDING, 1, 0)
+    assert judge(NEW_LOG, answers(top=1), SETS) == Verdict(VoteLogState.LOST, 4, 1)
     block = make_block(context_of(height=1), [], 1, VALIDATORS.keys[0])
     heard = compact_vote(sign_prepare(OWN, CHAIN, 1, 0, block.hash))
-    assert judge(None, answers(heard, top=0), SETS) == Verdict(VoteLogState.LOST, 3, 0)
+    assert judge(NEW_LOG, answers(heard, top=0), SETS) == Verdict(VoteLogState.LOST, 3, 0)
 
 
 def test_a_network_that_stopped_as_a_whole_resumes_immediately() -> None:
@@ -248,10 +250,7 @@ def test_a_restarted_replica_resumes_above_every_height_at_which_it_may_have_vot
     shown = {key: VerifiedStatus(tips[key]) for key in (asker, *others)}
     verdict = judge(None, shown, (validators, validators))
     assert verdict is not None
-    if verdict.memory is not VoteLogState.FOUNDING:
-        assert verdict.floor > height
-    else:
-        assert height <= 2
+    assert verdict.floor > height
 
 
 @pytest.mark.parametrize("n", [4, 5, 7, 10])
@@ -272,16 +271,25 @@ def test_validators_that_lost_their_logs_do_not_count_towards_the_quorum(n: int)
     assert judge(None, shown, sets) == Verdict(VoteLogState.LOST, 23, 20)
 
 
-def test_a_new_network_starts_without_any_vote_logs() -> None:
-    nobody = {key.public: VerifiedStatus(0, (), has_vote_log=False) for key in KEYS[:3]}
-    assert judge(None, nobody, SETS) == Verdict(VoteLogState.FOUNDING, 1, 0)
-    vote = compact_vote(sign_prepare(OWN, CHAIN, 1, 0, bytes(32)))
-    nobody[KEYS[0].public] = VerifiedStatus(0, (vote,), has_vote_log=False)
-    assert judge(None, nobody, SETS) is None
+def test_a_missing_log_never_means_a_new_network() -> None:
+    assert judge(None, answers(top=0), SETS) == Verdict(VoteLogState.LOST, 3, 0)
+    assert judge(STALE_LOG, answers(top=0), SETS) == Verdict(VoteLogState.STALE, 3, 0)
+    wiped = {key.public: VerifiedStatus(0, (), has_vote_log=False) for key in KEYS}
+    assert judge(None, wiped, SETS) is None
+    assert judge(NEW_LOG, wiped, SETS) is None
+
+
+@pytest.mark.parametrize(("size", "peers_needed"), [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3), (6, 3), (7, 4)])
+def test_after_a_loss_every_possible_quorum_contains_a_peer_that_has_answered(size, peers_needed) -> None:
+    keys = keys_of(size)
+    for peer_count in range(size):
+        statuses = {key.public: VerifiedStatus(4) for key in keys[: peer_count + 1]}
+        verdict = judge(None, statuses, (set_of(keys), set_of(keys)), keys[0].public)
+        assert (verdict is not None) == (peer_count >= peers_needed)
 
 
 @settings(max_examples=300, deadline=None)
-@given(st.integers(4, 10), st.integers(0, 2**32), st.integers(3, 40))
+@given(st.integers(1, 10), st.integers(0, 2**32), st.integers(3, 40))
 def test_the_minimum_voting_height_is_safe_however_many_validators_lost_their_logs(
     n: int, seed: int, height: int
 ) -> None:
@@ -302,8 +310,8 @@ def test_the_minimum_voting_height_is_safe_however_many_validators_lost_their_lo
         shown[key] = VerifiedStatus(0 if key in liars or not remembers else tips[key], (), remembers)
     asker = chance.choice(forgot)
     shown[asker] = VerifiedStatus(0)
-    verdict = judge(None, shown, (validators, validators))
-    if verdict is not None and verdict.memory is not VoteLogState.FOUNDING:
+    verdict = judge(None, shown, (validators, validators), asker)
+    if verdict is not None:
         assert verdict.floor > height
 
 

@@ -18,8 +18,10 @@ from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.config.outbound import outbound_of
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.app.startup import open_parts
+from consilium.node.consensus.forks import Forked
 from consilium.node.recovery.startup import DIVERGED
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
+from consilium.node.stores.fork_record import open_fork
 from consilium.runtime.disk_errors import damage
 from consilium.runtime.files import NAMES_OF_DISKS, read_secret
 
@@ -139,7 +141,11 @@ def genesis(node: ExaminedNode) -> Iterator[Finding]:
 def contradiction(node: ExaminedNode) -> Iterator[Finding]:
     """The node's chain matches the one that the network agreed on."""
     marker_path = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
-    if marker_path.exists() and (
+    if marker_path.exists() and (fork := open_fork(node.config)) is not None:
+        yield Finding(
+            Forked.code, fork.reason, shell_command(["consilium", "network", "lost-changes", node.folder])
+        )
+    elif marker_path.exists() and (
         marker_text := marker_path.read_text("utf-8", errors="replace").strip()
     ).startswith(DIVERGED):
         command = shell_command(["consilium", "network", "lost-changes", node.folder])

@@ -28,6 +28,7 @@ from consilium.ledger.transaction import Operation
 from consilium.node.recovery.startup import first_discarded
 from consilium.node.recovery.state import RecoveryFile
 from consilium.node.stores.disk import open_chain
+from consilium.node.stores.fork_record import open_fork
 from consilium.storage.chain import ChainStore
 
 ORDINARY_RESTRICTIONS: Final = frozenset(
@@ -68,19 +69,20 @@ def lost_changes(
         bool, option("--all", "List every lost operation, not only the restrictions.")
     ] = False,
 ) -> Answer:
-    """List the revocations, erasures and other restrictions that only this node holds after a recovery.
+    """List the revocations, erasures and other restrictions that only this node holds after a recovery or a fork.
 
-    Run it on a node that stopped with `recovery.diverged`, before you resynchronise it. The institutions must enter
-    these changes again. It counts the other lost operations by name.
+    Run it on a node that stopped with `recovery.diverged` or `chain.forked`, before you resynchronise it. The
+    institutions must enter these changes again. It counts the other lost operations by name.
     """
     config = node_config(folder)
     changes: list[dict[str, Any]] = []
     other_counts: Counter[str] = Counter()
     with open_chain(config) as chain:
         contracts = plugins.rulebook().at(chain.state, chain.tip.time_ms)
-        heights = range(
-            first_discarded(chain, RecoveryFile(config.data_dir).load().plans), chain.tip.height + 1
-        )
+        first_height = first_discarded(chain, RecoveryFile(config.data_dir).load().plans)
+        if (fork := open_fork(config)) is not None:
+            first_height = min(first_height, fork.common_height + 1)
+        heights = range(first_height, chain.tip.height + 1)
         for change in (change for height in heights for change in _operations(chain, height)):
             if everything or _is_restriction(contracts, change["operation"], change["body"]):
                 changes.append(change)

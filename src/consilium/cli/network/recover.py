@@ -23,6 +23,8 @@ from consilium.node.recovery import requests
 from consilium.runtime.retry import Retry
 
 POLL_S: Final = 0.2
+CALLERS_WITHIN_S: Final = 5
+"""The time after a node's start within which running members that it has forgotten try to connect."""
 RESTARTING: Final = ("rpc.unreachable", "rpc.shutting_down")
 """The RPC errors to expect while a node starts, or restarts after a recovery."""
 
@@ -141,9 +143,13 @@ async def _approve(node: _Node, excluded_nodes: Sequence[str], from_image: bool)
     def awaited_nodes(recovery: Status) -> dict[str, list[str]]:
         reasons = {"unheard": "no answer yet, or an older program"}
         if recovery["halted"]:
-            reasons |= {"absent": "not connected", "ahead": "later blocks"}
+            reasons |= {
+                "absent": "not connected",
+                "ahead": "later blocks",
+                "possible_validators": "not connected, and may be a current validator",
+            }
         names_by_reason = {
-            reason: [name for name in recovery[kind] if name not in excluded_nodes]
+            reason: [name for name in recovery.get(kind, ()) if name not in excluded_nodes]
             for kind, reason in reasons.items()
         }
         return {reason: names for reason, names in names_by_reason.items() if names}
@@ -158,10 +164,13 @@ async def _approve(node: _Node, excluded_nodes: Sequence[str], from_image: bool)
         return (recovery["halted"] or has_recovered or not recovery["absent"]) and not awaited_nodes(recovery)
 
     status = await node.status(is_settled)
+    if status["recovery"].get("may_have_grown") and status["uptime_s"] < CALLERS_WITHIN_S:
+        await asyncio.sleep(CALLERS_WITHIN_S - status["uptime_s"])
+        status = await node.status(is_settled)
     recovery = status["recovery"]
     node_names = {
         member["name"] or member["key"][:16] for member in (*status["validators"], *status["peers"])
-    }
+    } | {*recovery.get("possible_validators", ())}
     if unknown_names := [name for name in excluded_nodes if name not in node_names]:
         raise Refused(
             "cli.bad_value", f"--without {unknown_names[0]}: the nodes are {', '.join(sorted(node_names))}"

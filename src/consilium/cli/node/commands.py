@@ -167,7 +167,8 @@ def join(
 
     Founders pass --genesis and the other nodes' cards instead. That adds the peers' addresses to a folder from
     `consilium node init` and creates its stores. Run it again to add or update addresses; the stores are kept. If
-    they are missing, their disk may be unmounted, so they are recreated only with --data-lost.
+    they are missing, their disk may be unmounted, so they are recreated only with --data-lost. The node then waits
+    for the current validators, and never founds the network again.
     """
     if genesis_file is None:
         node_folder = (cards or [Path(NODE_FOLDER)])[0]
@@ -191,7 +192,7 @@ def join(
             require_stores(config)
         else:
             try:
-                init_stores(config)
+                init_stores(config, is_first_join=not data_lost)
             except BaseException:
                 if not has_joined:  # a genesis file in the folder implies that its stores were created
                     config.genesis_path.unlink()

@@ -98,6 +98,12 @@ def resync(
     even_if_sound: Annotated[
         bool, option("--even-if-sound", "Replace the chain even if it is undamaged.")
     ] = False,
+    keep_chain: Annotated[
+        bool,
+        option(
+            "--keep-chain", "After `chain.forked`, keep this node's chain, because the operators chose it."
+        ),
+    ] = False,
 ) -> Answer:
     """Reset a stopped node's damaged chain store, so that it catches up from its peers when it starts.
 
@@ -110,8 +116,19 @@ def resync(
         replace_lost_stores,
         request_staging,
     )
+    from consilium.node.stores.fork_record import keep_own_chain
 
     config = node_config(folder)
+    if keep_chain:
+        if snapshot or even_if_sound:
+            raise Refused(
+                "cli.bad_value", "--keep-chain cannot be combined with --snapshot or --even-if-sound"
+            )
+        keep_own_chain(config)
+        return Answer(
+            {"folder": str(folder), "set_aside": [], "sound": True, "created": []},
+            f"{folder}: the node keeps its chain, and can start again",
+        )
     set_aside_paths: list[str] = []
     intact_message = ""
     try:

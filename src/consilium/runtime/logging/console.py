@@ -22,6 +22,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "restart.memory": "voting from height {floor} on",
     "snapshot.taken": "saved a snapshot of height {height} for joining nodes",
     "node.removed": "{reason}",
+    "chain.rival": "{reason}",
     "key.doubled": "{reason}",
     "inviting.progress": "{told}",
     "node.halted": "halted: {reason}",

@@ -392,7 +392,7 @@ def _build(
             raise Refused("clock.real_network", "only a cluster on loopback can start at a simulated time")
         begin_clock(folder / CLOCK_FILE, genesis.chain_id, begins_ms)
     for index, config in enumerate(configs):
-        init_stores(config)
+        init_stores(config, is_first_join=True)
         progress(f"node-{index}: stores")
     _deal_tag_key(genesis.chain_id, configs)
 

@@ -17,7 +17,14 @@ from consilium.consensus.messages import (
     sign_prepare,
     verify_message,
 )
-from consilium.consensus.promise import Promise, no_promise, promise_commit, promise_prepare
+from consilium.consensus.promise import (
+    NEW_LOG,
+    STALE_LOG,
+    Promise,
+    no_promise,
+    promise_commit,
+    promise_prepare,
+)
 from consilium.consensus.restart import (
     SEARCHED_HEIGHTS,
     Said,
@@ -413,7 +420,7 @@ async def test_a_validator_with_an_empty_disk_abstains_and_reports_it() -> None:
 async def test_a_validator_that_never_voted_is_not_treated_as_having_lost_its_disk() -> None:
     """It ran from the beginning and never voted: the others were faster. One of them is dead when it starts again."""
     network = Network(height=0)
-    network.promises[3] = None
+    network.promises[3] = NEW_LOG
     async with asking(network, 3):
         await until(lambda: network.released[3] is not None)
     verdict = network.restarts[3].verdict
@@ -432,7 +439,7 @@ async def test_a_validator_that_never_voted_is_not_treated_as_having_lost_its_di
 
 async def test_blocks_committed_while_a_genesis_validator_starts_do_not_imply_a_lost_vote_log() -> None:
     network = Network(height=0)
-    network.promises = [None] * 4
+    network.promises = [NEW_LOG] * 4
     network.dead = {0}  # the others seal
     async with asking(network, 3):
         restart = network.restarts[3]
@@ -447,7 +454,7 @@ async def test_blocks_committed_while_a_genesis_validator_starts_do_not_imply_a_
 
 async def test_a_genesis_validator_detects_a_lost_vote_log_if_a_peer_reports_its_earlier_vote() -> None:
     network = Network(height=0)
-    network.promises = [None, no_promise(1), no_promise(1), no_promise(1)]
+    network.promises = [NEW_LOG, no_promise(1), no_promise(1), no_promise(1)]
     network.dead = {3}
     key, chain_id = network.nodes[0].key, network.harness.chain_id
     async with asking(network, 0):
@@ -530,6 +537,75 @@ async def test_a_restarted_peer_reports_the_votes_stored_in_its_vote_log() -> No
         await until(lambda: network.released[3] is not None)
     assert network.restarts[3].verdict is not None
     assert network.restarts[3].verdict.memory is VoteLogState.STALE
+
+
+async def start_again(network: Network, index: int) -> Verdict | None:
+    """Start one node with the vote log that it stored last, and return its verdict after a minute."""
+    network.promises[index] = network.remembered.get(index, network.promises[index])
+    if network.restarts:
+        network.restarts[index] = network._restart(index)
+    async with asking(network, index):
+        await asyncio.sleep(60)
+    return network.restarts[index].verdict
+
+
+@pytest.mark.parametrize("height", [0, 5], ids=["lost disk", "backup"])
+async def test_a_sole_validator_without_its_vote_log_waits_at_every_start(height) -> None:
+    network = Network(1, height)
+    network.promises = [None]
+    assert [await start_again(network, 0) for _ in range(3)] == [None] * 3
+    assert not network.restarts[0].remembers
+
+
+async def test_a_sole_founder_founds_once() -> None:
+    network = Network(1, height=0)
+    network.promises = [NEW_LOG]
+    states = [(await start_again(network, 0)).memory for _ in range(2)]
+    assert states == [VoteLogState.FOUNDING, VoteLogState.INTACT]
+
+
+async def test_two_lost_disks_and_a_late_founder_do_not_found_the_network_again() -> None:
+    network = Network(height=0)
+    network.grow(5, 2)
+    network.promises, network.dead = [None, None, no_promise(6), NEW_LOG], {2}
+    assert [await start_again(network, index) for index in (3, 0, 1)] == [None] * 3
+
+
+@pytest.mark.parametrize("vote_log", [NEW_LOG, no_promise(1)], ids=["joined again", "disk image"])
+async def test_own_votes_count_even_if_an_unknown_set_signed_the_peers_tip(vote_log) -> None:
+    network = KeyChangeNetwork()
+    network.extend(1, 5)
+    network.promises = [vote_log, no_promise(6), no_promise(1), no_promise(1), None]
+    verdict = await start_again(network, 0)
+    assert verdict.memory in (VoteLogState.LOST, VoteLogState.STALE)
+    assert verdict.floor > 5
+
+
+@pytest.mark.parametrize(
+    "absent_peers", [set(), {0, 2}], ids=["after the verdict", "before a quorum answers"]
+)
+async def test_a_noticed_loss_survives_restarts_without_the_peer_that_proved_it(absent_peers) -> None:
+    network = Network()
+    network.build()
+    network.hear(1, sign_prepare(network.harness.keys[3], network.harness.chain_id, 6, 0, bytes(32)))
+    network.dead = absent_peers
+    await start_again(network, 3)
+    assert network.remembered[3] == (STALE_LOG if absent_peers else no_promise(8))
+    network.dead = {1}
+    for _ in range(2):
+        assert (await start_again(network, 3)).floor == 8
+        assert not network.restarts[3].remembers
+
+
+@pytest.mark.parametrize(
+    ("vote_log", "absent_peers", "floor"),
+    [(no_promise(6), {0, 1}, 7), (no_promise(9), set(), 9), (None, set(), 8), (None, {0, 1}, None)],
+)
+async def test_a_replacement_key_inherits_the_loss_of_the_old_keys_log(vote_log, absent_peers, floor) -> None:
+    network = Network()
+    network.promises[3], network.dead = vote_log, absent_peers
+    await start_again(network, 3)
+    assert network.restarts[3].floor_for_next_key(7) == floor
 
 
 async def test_a_false_answer_to_a_restart_query_is_a_peer_fault() -> None:

@@ -44,7 +44,7 @@ def found(folder: Path, network: str, time_ms: int) -> Genesis:
     ]
     genesis = genesis_from_json(genesis_to_json(founding.build_genesis(network, cards, time_ms)))
     for name in FOUNDERS:
-        init_stores(founding.join(folder / name, genesis, cards, {}))
+        init_stores(founding.join(folder / name, genesis, cards, {}), is_first_join=True)
     return genesis
 
 

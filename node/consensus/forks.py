@@ -1,0 +1,225 @@
+"""Compare this node's chain with those of its peers, and stop the node or raise an alarm if they differ.
+
+When a peer announces another tip, the two nodes exchange their headers of the lower tip's height. If those differ, the
+node searches for the last common block by bisection. That also finds a rival block whose signers it knows, because both
+chains have the same validators where they part. `consensus.forks` decides what such a block means.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import structlog
+
+from consilium.consensus.forks import RivalBlock, must_stop
+from consilium.consensus.generations import certified_in
+from consilium.consensus.replica import Replica
+from consilium.ledger import codec
+from consilium.ledger.block import CommitCertificate, Header, check_certified
+from consilium.ledger.errors import Contradicted, InvariantBroken, PeerFault, Refused
+from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.membership import KEY_PREFIX_CHARS
+from consilium.node.consensus.ports import MeshSender
+from consilium.node.peers.messages import LIMITS, HeaderMessage, Kind, Tip
+from consilium.p2p.frame import Lane
+
+CAPABILITY: Final = "headers"
+"""A node advertises this if it understands `Kind.HEADER`."""
+COMPARE_EVERY_S: Final = 5.0
+"""The minimum time between two comparisons with one peer."""
+STOP_DELAY_S: Final = 3.0
+"""How long a node stays connected after it has stopped voting, so that both sides find their last common block."""
+RECOVERY_DELAY_S: Final = 10.0
+"""The same delay for a rival of a later generation, so that the certificate of the missed recovery can arrive."""
+
+_log = structlog.get_logger("consilium.node")
+
+
+class Forked(Contradicted):
+    """This node's validators have certified another chain, which has the same blocks at least up to `common_height`."""
+
+    code = "chain.forked"
+
+    def __init__(self, reason: str, common_height: int) -> None:
+        super().__init__(reason)
+        self.common_height = common_height
+
+
+@dataclass(slots=True)
+class _Comparison:
+    """A search for the last block that a peer shares. It lies from `common_height` to below `rival_height`."""
+
+    started_s: float
+    rival_height: int
+    common_height: int = 0
+    requested_height: int | None = None
+
+
+class ForkWatch:
+    """Detects peers on another chain. Use it from one event loop. It keeps one entry for each member of the mesh."""
+
+    def __init__(
+        self,
+        *,
+        executor: Executor,
+        replica: Replica,
+        sender: MeshSender,
+        capabilities_of: Callable[[bytes], str],
+        names: Callable[[], Mapping[bytes, str]],
+        settled_ms: int = 0,
+    ) -> None:
+        self._executor = executor
+        self._replica = replica
+        self._sender = sender
+        self._capabilities_of = capabilities_of
+        self._names = names
+        self._settled_ms = settled_ms
+        self._comparisons: dict[bytes, _Comparison] = {}
+        self._common_heights: dict[bytes, int] = {}
+        """The result of the last finished search that found a difference, by peer."""
+        self._rival_heights: dict[bytes, int] = {}
+        """The lowest height at which each peer has shown another block, until it returns to this chain."""
+        self._proofs: asyncio.Queue[RivalBlock] = asyncio.Queue(maxsize=1)
+        self._has_stopped_voting = False
+        self.peer_heights: dict[bytes, int] = {}
+        """The height that each peer announced last."""
+        self.problem = ""
+        """The reason why the node is about to stop, or an empty string."""
+
+    def status(self) -> dict[str, Any]:
+        """Return the `forks` section of `NodeApi.status`."""
+        return {
+            "rivals": [
+                {"name": self._name(peer), "height": height}
+                for peer, height in sorted(self._rival_heights.items())
+            ],
+            "problem": self.problem,
+            "warning": "; ".join(self._alarm(peer) for peer in sorted(self._rival_heights)),
+        }
+
+    async def run(self) -> None:
+        """Wait for the proof of a fork, and raise Forked."""
+        while True:
+            rival = await self._proofs.get()
+            is_later = rival.generation > self._executor.context.generation
+            # A node that is catching up may yet learn that the rival's signers have been superseded.
+            while self._stop_voting_for(rival):
+                height = self._executor.context.height
+                await asyncio.sleep(RECOVERY_DELAY_S if is_later else STOP_DELAY_S)
+                is_catching_up = (
+                    height < self._executor.context.height <= max(self.peer_heights.values(), default=0)
+                )
+                if self._has_stopped_voting or (not is_catching_up and self._stop_voting_for(rival)):
+                    common_height = min(self._common_heights.values(), default=0)
+                    raise Forked(self.problem, min(common_height, rival.header.height - 1))
+            self.problem = ""
+
+    def _stop_voting_for(self, rival: RivalBlock) -> bool:
+        """Stop voting if the rival block requires that. Return whether the node must stop."""
+        if self._has_stopped_voting:
+            return True
+        context, validator_sets = self._executor.context, self._executor.coming_validators()
+        if not must_stop(rival, context.generation, validator_sets, self._settled_ms):
+            return False
+        if self._replica.can_vote:
+            self._replica.suspend()
+            self._has_stopped_voting = True
+        return True
+
+    async def compare_tip(self, peer: bytes, tip: Tip) -> None:
+        """Note a peer's announcement, and start a comparison if its tip is not this node's."""
+        self.peer_heights[peer] = tip.height
+        own_tip, now_s = self._executor.store.tip, asyncio.get_running_loop().time()
+        if tip.hash == own_tip.block_hash:
+            self._note_common(peer, own_tip.height)
+            return
+        height, last_comparison = min(tip.height, own_tip.height), self._comparisons.get(peer)
+        is_due = last_comparison is None or now_s >= last_comparison.started_s + COMPARE_EVERY_S
+        if height > 0 and is_due and CAPABILITY in self._capabilities_of(peer).split():
+            self._comparisons[peer] = _Comparison(now_s, height + 1)
+            await self._request(peer, height)
+
+    async def handle(self, peer: bytes, body: bytes) -> None:
+        """Handle a `Kind.HEADER` message. Raises PeerFault or Refused if the peer is at fault."""
+        message = codec.decode(body, HeaderMessage, LIMITS[Kind.HEADER])
+        height = message.header.height
+        if message.header.chain_id != self._executor.context.chain_id:
+            raise PeerFault("the header belongs to another network")
+        if not 0 < height <= self._executor.store.tip.height:
+            return
+        response = await asyncio.to_thread(self._own_header, height, is_request=False)
+        if message.is_request:
+            self._sender.send(peer, Kind.HEADER, codec.encode(response), Lane.VOTES)
+        is_common = response.header == message.header
+        if is_common:
+            self._note_common(peer, height)
+        else:
+            await self.report_rival(peer, message.header, message.certificate)
+        comparison = self._comparisons.get(peer)
+        if message.is_request or comparison is None or comparison.requested_height != height:
+            return
+        comparison.requested_height = None
+        if is_common:
+            comparison.common_height = height
+        else:
+            comparison.rival_height = height
+        if comparison.rival_height > comparison.common_height + 1:
+            await self._request(peer, (comparison.common_height + comparison.rival_height) // 2)
+        elif self._rival_heights.get(peer) == comparison.rival_height:
+            self._common_heights[peer] = comparison.common_height
+
+    async def report_rival(self, peer: bytes, header: Header, certificate: CommitCertificate | None) -> None:
+        """Raise the alarm for a block of another chain, and stop the node if its certificate requires that.
+
+        Raises Refused `certificate.invalid`.
+        """
+        rival = None if certificate is None else await asyncio.to_thread(self._verify, header, certificate)
+        is_new = peer not in self._rival_heights
+        self._rival_heights[peer] = min(header.height, self._rival_heights.get(peer, header.height))
+        if is_new:
+            _log.error("chain.rival", reason=self._alarm(peer))
+        if rival is not None and not self.problem and self._stop_voting_for(rival):
+            self.problem = (
+                f"this node is on a fork: its validators have also certified block {header.hash.hex()[:16]} of "
+                f"height {header.height}, which {self._name(peer)} has on another chain"
+            )
+            self._proofs.put_nowait(rival)
+
+    def _verify(self, header: Header, certificate: CommitCertificate) -> RivalBlock | None:
+        """Verify a rival's certificate, or return None if this chain has never had its validator set."""
+        try:
+            validators = self._executor.store.validators(header.validators_hash)
+        except InvariantBroken:
+            return None
+        check_certified(header, certificate, validators)
+        signers = [validators.keys[seal.validator] for seal in certificate.seals]
+        return RivalBlock(header, certified_in(certificate), signers)
+
+    def _note_common(self, peer: bytes, height: int) -> None:
+        if height >= self._rival_heights.get(peer, 0):
+            self._rival_heights.pop(peer, None)
+            self._common_heights.pop(peer, None)
+
+    async def _request(self, peer: bytes, height: int) -> None:
+        self._comparisons[peer].requested_height = height
+        request = await asyncio.to_thread(self._own_header, height, is_request=True)
+        self._sender.send(peer, Kind.HEADER, codec.encode(request), Lane.VOTES)
+
+    def _own_header(self, height: int, *, is_request: bool) -> HeaderMessage:
+        store, certificate = self._executor.store, None
+        with contextlib.suppress(Refused):  # Pruning keeps every header, but not every certificate.
+            certificate = store.certificate(height)
+        return HeaderMessage(store.header(height), certificate, is_request)
+
+    def _alarm(self, peer: bytes) -> str:
+        return (
+            f"{self._name(peer)} has another chain, with a different block {self._rival_heights[peer]}: "
+            'tell its operator, and see "Two chains" in the runbook'
+        )
+
+    def _name(self, peer: bytes) -> str:
+        return self._names().get(peer) or f"node {peer.hex()[:KEY_PREFIX_CHARS]}"
