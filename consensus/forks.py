@@ -3,7 +3,7 @@
 Suppose that a sole founder has invited three members, and later signs a second block 1. On the founder's new chain it
 is still the only validator, so the real block 1 stops it. The other three have a larger validator set, so the founder's
 block only raises an alarm there. A rival block therefore stops a node only if its signers could halt that node's chain
-anyway, by refusing to vote. See docs/adr/0242-explicit-founding-and-fork-detection.md.
+anyway, by refusing to vote. See docs/internals/consensus.md, "Forks".
 """
 
 from __future__ import annotations

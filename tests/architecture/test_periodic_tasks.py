@@ -26,6 +26,7 @@ EXCEPTIONS = {
         "gateway/app/recorder_process.py:_report",
         "gateway/app/recorder_supervisor.py:_send",
         "gateway/subscriptions/sender.py:run",
+        "node/consensus/forks.py:run",
         "node/consensus/joining.py:run",
         "node/custody/envelope_repair.py:_work",
         "node/custody/release_reporter.py:_attest_continuously",

@@ -42,6 +42,7 @@ EXCEPTIONS = {
     ),
     "The loop is a background task of the node, or it pauses only to limit its load.": (
         "node/app/supervision.py:supervise",
+        "node/consensus/forks.py:run",
         "node/consensus/joining.py:run",
         "node/consensus/restart.py:_report_lost_vote_log",
         "node/custody/release_reporter.py:_attest_continuously",

@@ -21,6 +21,8 @@ from tests.simulation.traffic import require_quiet
 from tests.simulation.world import World
 
 WITHIN_MS = 120_000
+RECONNECT_MS = 30
+"""A restart takes this long. A real process never receives the response to a request of its previous life."""
 STORED_WITHIN_MS = 300
 """A host that has seen a forgotten vote must have stored its loss after this time."""
 
@@ -80,6 +82,11 @@ class GrowingHost(RecoveringHost):
         if life == self.life:
             generation = generation_of(vote.view)
             self.floors[generation] = max(vote.height + 1, self.floors.get(generation, 0))
+
+    def _restart(self, life):
+        if life == self.life:
+            self.crash()
+            self.world.after(RECONNECT_MS, self.start)
 
     def failed(self, error):
         if isinstance(error, Forked):
@@ -237,6 +244,7 @@ class GrowthSchedule(RecoverySchedule):
         self._isolate(distant_hosts, 1)
         for host in victims:
             host.crash()
+        self._pass(RECONNECT_MS)
         for host in self.validators:
             host.start()
         self._pass(100, 900, 2_500)
@@ -257,6 +265,7 @@ class GrowthSchedule(RecoverySchedule):
         victim.restore_image(image)
         victim.recovery_disk.state = recovery_state
         self.holds_blocks = True
+        self._pass(RECONNECT_MS)
         lagging_host.start()
         victim.start()
         self._pass(900)
@@ -281,6 +290,7 @@ class GrowthSchedule(RecoverySchedule):
             raise Violated("fork", "a member raises no alarm")
         founder.restore_backup(None)
         founder.honest, founder.fork = True, None
+        self._pass(RECONNECT_MS)
 
     def _rejoin(self):
         """Run until all validators vote again. The operators approve a recovery if the chain has halted."""
