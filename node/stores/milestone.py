@@ -40,7 +40,9 @@ def predates_milestone(folder: Path, executor: Executor, key: bytes, vote_log: P
     milestone = _load(folder, context.chain_id)
     if vote_log is None or milestone is None:
         return False
-    is_older = (vote_log.generation, vote_log.height) < (milestone.generation, milestone.height)
+    # A new key's vote log starts in generation 0, even after a recovery.
+    generation = max(vote_log.generation, context.generation)
+    is_older = (generation, vote_log.height) < (milestone.generation, milestone.height)
     return vote_log == NEW_LOG or (is_older and list(context.validators.keys) == [key])
 
 
