@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.forks import Forked
 from consilium.node.consensus.ports import VoteLogPersister
-from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, note_contradiction
+from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, note_contradiction, open_chain
 from consilium.runtime.files import read_bounded, write_atomically
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
@@ -54,13 +54,14 @@ def open_fork(config: Config) -> ForkRecord | None:
 
 def keep_own_chain(config: Config) -> None:
     """Record the operator's choice of this node's chain. Raises Refused `cli.bad_value` if there is no such choice."""
-    record, marker_path = open_fork(config), config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
-    if record is None or not (record.keeps_chain or marker_path.exists()):
-        raise Refused(
-            "cli.bad_value", "--keep-chain: this node has no chain that stopped with `chain.forked`"
-        )
+    record = open_fork(config)
+    if record is None:
+        raise Refused("cli.bad_value", "--keep-chain: this node has not stopped with `chain.forked`")
+    with open_chain(config) as chain:
+        if _was_replaced(chain, record):
+            raise Refused("cli.bad_value", "--keep-chain: this node's chain has already been replaced")
     _save(config, replace(record, keeps_chain=True))
-    marker_path.unlink(missing_ok=True)
+    (config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE).unlink(missing_ok=True)
 
 
 def require_settled_fork(
@@ -81,7 +82,7 @@ def require_settled_fork(
     record = _load(config)
     if record is None or record.settled_ms:
         return 0 if record is None else record.settled_ms
-    if chain.tip.height < record.tip_height or chain.header(record.tip_height).hash.hex() != record.tip_hash:
+    if _was_replaced(chain, record):
         vote_log.keep(STALE_LOG, no_known_batch)
         rewind(Place(record.common_height, EVENT_INDEX_LAST))
     elif not record.keeps_chain:
@@ -89,6 +90,12 @@ def require_settled_fork(
         raise Forked(record.reason, record.common_height)
     _save(config, replace(record, settled_ms=now_ms))
     return now_ms
+
+
+def _was_replaced(chain: ChainStore, record: ForkRecord) -> bool:
+    return (
+        chain.tip.height < record.tip_height or chain.header(record.tip_height).hash.hex() != record.tip_hash
+    )
 
 
 def _load(config: Config) -> ForkRecord | None:

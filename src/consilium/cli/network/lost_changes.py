@@ -24,6 +24,7 @@ from consilium.contracts.custody import managed
 from consilium.contracts.kernel.operation import Rank
 from consilium.contracts.network import operators
 from consilium.contracts.registry import Registry
+from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
 from consilium.node.recovery.startup import first_discarded
 from consilium.node.recovery.state import RecoveryFile
@@ -68,6 +69,10 @@ def lost_changes(
     everything: Annotated[
         bool, option("--all", "List every lost operation, not only the restrictions.")
     ] = False,
+    from_height: Annotated[
+        int | None,
+        option("--from-height N", "The first block that differs from the chosen chain.", min=1),
+    ] = None,
 ) -> Answer:
     """List the revocations, erasures and other restrictions that only this node holds after a recovery or a fork.
 
@@ -82,6 +87,10 @@ def lost_changes(
         first_height = first_discarded(chain, RecoveryFile(config.data_dir).load().plans)
         if (fork := open_fork(config)) is not None:
             first_height = min(first_height, fork.common_height + 1)
+        if from_height is not None:
+            if from_height > chain.tip.height:
+                raise Refused("cli.bad_value", f"--from-height: this node's last block is {chain.tip.height}")
+            first_height = from_height
         heights = range(first_height, chain.tip.height + 1)
         for change in (change for height in heights for change in _operations(chain, height)):
             if everything or _is_restriction(contracts, change["operation"], change["body"]):
