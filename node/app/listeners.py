@@ -79,7 +79,8 @@ def build_listeners(
             METHODS,
             metrics=metrics,
             on_broken=on_broken,
-            portal_methods=portal_rpc_methods,
+            # Otherwise our staff could read everything through any other member's listener.
+            portal_methods=portal_methods(resources.clock, Host(None, lambda: store.state)),
             requires_hybrid=config.node.require_hybrid_calls,
         )
 

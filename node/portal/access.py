@@ -14,10 +14,11 @@ from typing import Final, NamedTuple
 from consilium.appkit import plugins
 from consilium.client.rpc.portal_client import token_digest
 from consilium.contracts.access import death, relatives
+from consilium.contracts.access.consent import EVERYBODY
 from consilium.contracts.custody import managed
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.people import identity, licences, representation, suspensions, vital_status
+from consilium.contracts.people import foreign, identity, licences, representation, suspensions, vital_status
 from consilium.contracts.records import records
 from consilium.contracts.registry import default_registry
 from consilium.ledger.crypto import verify
@@ -32,6 +33,8 @@ TOKEN_AGE_MS_MAX: Final = 60 * 60 * 1000
 """The largest difference between a token's time and the node's. A phone's clock may be wrong."""
 STAFF_PREFIXES: Final = (keys.REVIEWS, keys.OPENINGS, keys.UNFOUNDED, keys.GLASS_TIMES)
 """State entries that are stored under an institution or a clinician, but lead to patients."""
+CARER_PREFIXES: Final = (keys.GRANTS, keys.TREATING, keys.TIES, keys.SUMMARY, keys.MANDATED, keys.GLASSES_OF)
+"""State entries that are stored under a patient and a second party, who may treat that patient."""
 PART_ALIGNMENT_BYTES: Final = 8
 
 _CREDENTIAL_KINDS: Final = frozenset({"credential.issued", "credential.revoked"})
@@ -90,6 +93,10 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
         return True
     if visitor := visitor_of(credentials, state):
         return visitor.may_read_state(state, key, possible_ids, patients)
+    if key.startswith(CARER_PREFIXES) and invited_reader(credentials, patients[0], state):
+        party = possible_ids[-1]
+        if party != EVERYBODY and _identity_kind(state, party) not in (identity.PATIENT, identity.GUEST):
+            return False
     caller = _caller(state, credentials)
     return _is_staff(state, caller, credentials) or any(
         _acts_for(state, caller, patient, credentials) for patient in patients
@@ -134,6 +141,21 @@ def visitor_of(credentials: Credentials, state: StateReader) -> Visitor | None:
         return None
     member = identity.require(state, caller).sponsor or caller
     return None if member == credentials.host else Visitor(caller, member, credentials.time_ms)
+
+
+def invited_reader(credentials: Credentials, subject: bytes | None, state: StateReader) -> Visitor | None:
+    """Return the caller if they can be at most the subject's guest, relative or reader from a partner network."""
+    caller, time_ms = _caller(state, credentials), credentials.time_ms
+    if (
+        caller is None
+        or subject is None
+        or caller == subject
+        or _identity_kind(state, caller) not in (identity.PATIENT, identity.GUEST)
+        or representation.capacity_of(state, caller, subject, time_ms) is not None
+        or death.executor_access(state, caller, subject, time_ms) is not None
+    ):
+        return None
+    return Visitor(caller, foreign.employer(state, caller) or caller, time_ms, is_invited=True)
 
 
 def _identity_kind(state: StateReader, identity_id: bytes | None) -> str | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial, reduce
+from functools import lru_cache, partial, reduce
 from operator import or_
 from typing import Annotated, Any, Final, NamedTuple, get_args
 
@@ -27,6 +27,7 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import Transaction
 from consilium.node.metrics.registry import Metrics
 from consilium.node.portal import access
+from consilium.node.portal.chart_index import CHARTS_MAX, ChartIndex
 from consilium.node.portal.other_members import VisibleEvents, Visitor
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Context, Method
@@ -94,7 +95,7 @@ GUARDED: Final[Mapping[str, Rule]] = {
 
 
 class Host(NamedTuple):
-    """The node's institution, which is None without a wallet, and its newest state."""
+    """The institution whose staff may read everything, if there is one, and the node's newest state."""
 
     institution: bytes | None
     state: Callable[[], StateReader]
@@ -124,7 +125,7 @@ def _staff_reader(credentials: access.Credentials, params: Any, state: StateRead
 async def _authorise(
     api: NodeApi, rule: Rule, credentials: access.Credentials, params: Any, name: str
 ) -> Visitor | None:
-    """Apply a rule and the caller's roles. Return the caller if they may see only another member's events."""
+    """Apply a rule and the caller's roles. Return the caller if they may see only some of the events."""
     state = CertifiedState(api)
     if await state.judge(partial(rule, credentials._replace(key=None), params)):
         return None
@@ -136,7 +137,10 @@ async def _authorise(
             (await api.staff_access(practitioner, credentials.key)).require(OperationClass.LOOKUP)
         else:
             await api.require_visitor_role(practitioner, credentials.key, visitor.member)
-    return visitor
+    subject = getattr(params, "subject", None)
+    return visitor or await state.judge(
+        partial(access.invited_reader, credentials, subject and bytes(subject))
+    )
 
 
 def _lists_releases(receipt: bytes) -> bool:
@@ -149,6 +153,8 @@ def _lists_releases(receipt: bytes) -> bool:
 
 
 def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method:
+    index_of = lru_cache(CHARTS_MAX)(ChartIndex)
+
     async def handler(context: Context, params: Any) -> Any:
         api = context.api
         key = access.verify_token(params.token, api.genesis.chain_id, clock).key
@@ -159,7 +165,9 @@ def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method
 
         visitor = await authorise()
         if rule is _events_rule and (visitor or method.websocket):
-            visible_events = VisibleEvents(api, host.state, params.subject and bytes(params.subject))
+            visible_events = VisibleEvents(
+                api, host.state, params.subject and bytes(params.subject), index_of
+            )
             checked_height = None
 
             async def event_filter(page: list[EventAt]) -> list[EventAt]:

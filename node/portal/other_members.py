@@ -2,18 +2,17 @@
 
 For example, Ada lets South read her general records. At North's portal listener, South sees the events that name South,
 and the list of those records. It does not see that a clinic wrote a sensitive record, or who else read her chart.
+The same filter of events applies to her guests, her relatives and readers from a partner network.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from functools import cache, partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from consilium.client.rpc.results import EventAt
-from consilium.client.rpc.values import BEFORE_ALL
 from consilium.contracts.access.consent import EVERYBODY
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
@@ -24,11 +23,9 @@ from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import PURPOSES
 from consilium.contracts.people import identity, licences, teams
 from consilium.contracts.records import records
-from consilium.contracts.registry import default_registry
-from consilium.contracts.writing import corrections
-from consilium.ledger import codec
-from consilium.ledger.execution import EVENT_BYTES_MAX, Event
+from consilium.ledger.execution import Event
 from consilium.ledger.state import StateReader
+from consilium.node.portal.chart_index import ChartIndex
 from consilium.node.rpc.api import NodeApi
 
 NETWORK_EVENTS: Final = (
@@ -48,22 +45,35 @@ CHART_EVENTS: Final = (
     *("writing.recorded", "writing.unfounded", "writing.confirmed", "writing.hidden"),
 )
 """The kinds of event from which a client builds a patient's list of records."""
+PERMISSION_EVENTS: Final = (
+    "death.attested",
+    "death.vetoed",
+    "death.reversed",
+    "lost_keys.",
+    "representation.",
+)
+"""The prefixes of the kinds of event, other than consents, after which a guest or a relative reloads an open chart."""
 CHART_ENTRIES: Final = (
     *(keys.PATIENT, keys.ACCOUNT, keys.PREFERENCES, keys.DEATH, keys.ERASED_PATIENT),
     *(keys.KEEPERS, keys.ADDED_CUSTODIANS, keys.KEY_HISTORY, keys.SUSPENSION, keys.PROTECTION),
 )
 """The state entries that a client needs to read or write a chart."""
 BLOCKED_PURPOSES: Final = ("TREAT", "HPAYMT")
-ANCHORS_PER_PAGE: Final = 1_000
-_EVENT_KINDS: Final = default_registry().events
+CUSTODIAN_POSITIONS: Final = {"disclosure.attested": 1, "erasure.attested": 2}
+"""Where an attestation names its custodian. A custodian attests for strangers too, so that subject does not count."""
 
 
 class Visitor(NamedTuple):
-    """Another member or its practitioner (`caller`), that member, and the node's time."""
+    """Another member or its practitioner (`caller`), that member, and the node's time.
+
+    A guest or a relative has no employer, so `member` repeats `caller`.
+    """
 
     caller: bytes
     member: bytes
     time_ms: int
+    is_invited: bool = False
+    """Whether the caller is a guest, a relative or a reader from a partner network."""
 
     def parties(self, state: StateReader) -> set[bytes]:
         """Return the ids by which the ledger can name the caller. A team's founder chooses its id freely."""
@@ -131,31 +141,23 @@ class Visitor(NamedTuple):
 class VisibleEvents:
     """Filters one query's events. It reads the newest state, because events precede the certified one."""
 
-    def __init__(self, api: NodeApi, state: Callable[[], StateReader], subject: bytes | None) -> None:
-        self._api, self._state, self._subject = api, state, subject
-        self._indexed_until = BEFORE_ALL
-        self._compartments: dict[bytes, set[bytes]] = defaultdict(set)
-        """The compartments whose readers see a record or an author's bundle. Only events link a bundle to them."""
+    def __init__(
+        self,
+        api: NodeApi,
+        state: Callable[[], StateReader],
+        subject: bytes | None,
+        index_of: Callable[[bytes], ChartIndex],
+    ) -> None:
+        self._api, self._state, self._subject, self._index_of = api, state, subject, index_of
+        self._index: ChartIndex | None = None
 
     async def filter(self, visitor: Visitor, page: Sequence[EventAt]) -> list[EventAt]:
         """Return the events that the visitor may see."""
-        if self._subject is not None and _is_patient(self._state(), self._subject):
-            kinds = frozenset({records.ANCHORED.name})
-            while anchors := await self._api.events(
-                self._indexed_until, ANCHORS_PER_PAGE, kinds, self._subject
-            ):
-                await asyncio.to_thread(self._index, anchors)
+        has_chart_events = any(row.event.kind in CHART_EVENTS for row in page)
+        if has_chart_events and self._subject is not None and _is_patient(self._state(), self._subject):
+            self._index = self._index or self._index_of(self._subject)
+            await self._index.update(self._api)
         return await asyncio.to_thread(self._select, visitor, page)
-
-    def _index(self, anchors: Sequence[EventAt]) -> None:
-        for row in anchors:
-            anchor = codec.decode(row.event.data, records.Anchored, EVENT_BYTES_MAX)
-            # The readers of an earlier version see its correction, or they would take that version as current.
-            versions = corrections.versions_of(self._state(), anchor.record)
-            compartments = {anchor.compartment}.union(*(self._compartments[version] for version in versions))
-            self._compartments[anchor.record] = compartments
-            self._compartments[row.event.subjects[1] + anchor.bundle] |= compartments
-            self._indexed_until = row.cursor
 
     def _select(self, visitor: Visitor, page: Sequence[EventAt]) -> list[EventAt]:
         state = self._state()
@@ -164,22 +166,23 @@ class VisibleEvents:
         blocks = cache(lambda subject: _is_patient(state, subject) and visitor.is_blocked(state, subject))
 
         def is_visible(event: Event) -> bool:
-            if readable and event.kind in CHART_EVENTS and self._concerns(event, readable):
+            if (
+                readable
+                and self._index
+                and event.kind in CHART_EVENTS
+                and self._index.concerns(event, readable)
+            ):
                 return True
-            concerns_member = event.kind.startswith(NETWORK_EVENTS) or not parties.isdisjoint(event.subjects)
+            if visitor.is_invited:  # A new denial must reach the reader, so that an open chart closes.
+                names_reader = not {EVERYBODY, *parties}.isdisjoint(event.subjects)
+                return names_reader or event.kind.startswith(PERMISSION_EVENTS)
+            concerns_member = event.kind.startswith(NETWORK_EVENTS) or any(
+                subject in parties and position != CUSTODIAN_POSITIONS.get(event.kind)
+                for position, subject in enumerate(event.subjects)
+            )
             return concerns_member and not any(map(blocks, event.subjects))
 
         return [row for row in page if is_visible(row.event)]
-
-    def _concerns(self, event: Event, compartments: set[bytes]) -> bool:
-        body: Any = codec.decode(event.data, _EVENT_KINDS[event.kind].data, EVENT_BYTES_MAX)
-        if hasattr(body, "record"):
-            index_keys = [body.record, getattr(body, "outdated", body.record)]
-        elif hasattr(body, "bundle"):
-            index_keys = [(getattr(body, "author", None) or event.subjects[:2][-1]) + body.bundle]
-        elif not (index_keys := body.records):  # The erasure covers a compartment or the whole chart.
-            return body.compartment is None or body.compartment in compartments
-        return any(compartments & self._compartments[key] for key in index_keys)
 
 
 def _is_patient(state: StateReader, subject: bytes) -> bool:

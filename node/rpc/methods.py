@@ -49,6 +49,7 @@ from consilium.node.rpc.identity import RESOLVE
 from consilium.node.rpc.institutions import ASK
 from consilium.node.rpc.jsonrpc import refusal_data
 from consilium.node.rpc.params import (
+    EVENTS_MAX,
     WAIT_MS_MAX,
     AccountingParams,
     BlockParams,
@@ -203,13 +204,13 @@ async def events(context: Context, params: EventsParams) -> Any:
     after = cursor_of(params.after)
     subject = None if params.subject is None else bytes(params.subject)
     page: list[EventAt] = []
-    position = after
+    position, scan_limit = after, params.limit
     while len(page) < params.limit:  # Clients stop at a short page, so hidden events must not shorten it.
-        candidates = await context.api.events(position, params.limit, _kinds(params.kinds), subject)
+        candidates = await context.api.events(position, scan_limit, _kinds(params.kinds), subject)
         page += (await context.event_filter(candidates))[: params.limit - len(page)]
-        if len(candidates) < params.limit:
+        if len(candidates) < scan_limit:
             break
-        position = candidates[-1].cursor
+        position, scan_limit = candidates[-1].cursor, EVENTS_MAX
     next_cursor = page[-1].cursor if page else after
     return values.EventsResult(
         [_event_at(event_at) for event_at in page], CursorText(next_cursor), len(page) >= params.limit

@@ -86,6 +86,8 @@ async def test_the_portal_listener_requires_a_token_but_the_rpc_port_does_not(ne
         for node in (0, 1):
             assert (await forwarded(node, events))["error"]["data"]["code"] == "portal.unauthorised"
             assert (await forwarded(node, {**events, "token": token_of(ada)}))["result"]["events"]
+        own_node_response = await forwarded(1, {"token": token_of(cluster.session(1))})
+        assert own_node_response["error"]["data"]["code"] == "portal.unauthorised"
 
 
 async def test_another_members_employee_sees_a_chart_only_while_the_patient_consents(network, cluster):

@@ -19,7 +19,11 @@ from tests.unit.contracts import care
 from tests.unit.contracts.golden_lost_key_cases import replacing
 
 CHAIN, NOW_MS = bytes(32), 10**12
-ABOUT_PETRA = (records.PATIENTS.key(PETRA.id), consent.GRANTS.key(PETRA.id, SOUTH.id), b"a" + PETRA.id)
+ABOUT_PETRA = (
+    records.PATIENTS.key(PETRA.id),
+    consent.GRANTS.key(PETRA.id, consent.EVERYBODY),
+    b"a" + PETRA.id,
+)
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import Event
 from consilium.node.portal import access
 from consilium.node.portal.listener import Host, portal_methods
 from consilium.node.rpc.dispatch import Caller, Context
@@ -41,6 +42,8 @@ class Listener:
         self.api = AsyncMock(genesis=world, events=self._events, state=self._state)
         self.api.staff_access.return_value = SimpleNamespace(require=lambda operation_class: None)
         self.subscriber = AsyncMock()
+        self.methods = portal_methods(NodeClock(lambda: world.time_ms), Host(NORTH.id, lambda: world.state))
+        self.pages = []
         west = identity.require(world.state, WEST.id)
         author = msgspec.structs.replace(west, roles=sorted([*west.roles, "author"]))
         world.state.apply([(identity.IDENTITIES.key(WEST.id), codec.encode(author))])
@@ -60,11 +63,11 @@ class Listener:
 
     async def _events(self, after, limit, kinds, subject):
         rows = [row for row in self.rows if row.cursor > after and subject in (None, *row.event.subjects)]
-        return [row for row in rows if kinds is None or row.event.kind in kinds][:limit]
+        self.pages.append([row for row in rows if kinds is None or row.event.kind in kinds][:limit])
+        return self.pages[-1]
 
     async def call(self, caller, name, **params):
-        world, key = self.world, caller.key
-        methods = portal_methods(NodeClock(lambda: world.time_ms), Host(NORTH.id, lambda: world.state))
+        world, key, methods = self.world, caller.key, self.methods
         signature = key.sign(access.token_digest(world.chain_id, key.public, world.time_ms))
         params["token"] = f"{key.public.hex()}.{world.time_ms}.{signature.hex()}"
         context = Context(self.api, Caller(False, self.subscriber), methods)
@@ -125,6 +128,7 @@ async def test_a_consent_shows_the_permitted_records_but_no_other_carer(listener
 async def test_a_reader_learns_that_a_sensitive_record_has_corrected_a_general_one(listener):
     listener.world.ok(PETRA, kit.granting("south", SOUTH, compartments=[GENERAL]))
     listener.write(NORTH, "correction", SENSITIVE)
+    assert len(await listener.events(DORA, PETRA, kinds=["records.anchored"])) == 1
     listener.world.ok(NORTH, corrections.Correct(kit.record_id("correction"), kit.record_id("pressure"), []))
     kinds = [event.kind for event in await listener.events(DORA, PETRA)]
     assert [
@@ -144,6 +148,7 @@ async def test_a_block_hides_the_patient_even_among_the_members_own_events(liste
 
 async def test_a_guests_subscription_ends_with_the_invitation(listener):
     listener.world.ok(PETRA, care.inviting(listener.world))
+    listener.world.ok(PETRA, kit.granting("link", care.GUEST))
     await listener.call(care.GUEST, "events.subscribe", subject=PETRA.id.hex())
     event_filter = listener.subscriber.subscribe.call_args.args[-1]
     assert await event_filter(listener.rows[-1:])
@@ -172,3 +177,52 @@ async def test_a_team_with_a_chosen_id_opens_nothing_of_others(listener, monkeyp
     monkeypatch.setattr(teams, "teams_of", lambda *_: [WEST.id, PETRA.id[8:] + WEST.id[:8]])
     assert not await listener.allows(DORA, "events.list", subject=WEST.id.hex())
     assert not await listener.allows(DORA, "state.get", key=(keys.TREATING + PETRA.id + WEST.id).hex())
+
+
+@either_visitor
+async def test_a_custodian_does_not_see_the_reads_and_erasures_that_it_only_attests(listener, visitor):
+    attestations = [
+        ("disclosure.attested", [PETRA.id, SOUTH.id, DAN.id, NORTH.id]),
+        ("erasure.attested", [PETRA.id, kit.some("erasure"), SOUTH.id]),
+        ("disclosure.attested", [PAUL.id, SOUTH.id, DORA.id, SOUTH.id]),
+    ]
+    listener.world.history = [Event(kind, subjects, bytes(32), 0, 0, b"") for kind, subjects in attestations]
+    assert named_in(await listener.events(visitor, SOUTH)) == {PAUL.id, SOUTH.id, DORA.id}
+
+
+@pytest.mark.parametrize("reader", [care.GUEST, PAUL], ids=["guest", "relative"])
+async def test_a_guest_or_relative_sees_the_shared_records_but_no_other_carer(listener, reader):
+    sharing = kit.granting("shared", reader, compartments=[GENERAL], purposes=["PATRQT"])
+    listener.world.ok(PETRA, care.inviting(listener.world), sharing, kit.granting("west", WEST))
+    events = await listener.events(reader, PETRA)
+    assert named_in(events) == {PETRA.id, NORTH.id, reader.id}
+    assert {event.kind for event in events} >= {"records.anchored", "records.completed", "consent.granted"}
+    for prefix in (keys.TREATING, keys.TIES, keys.GRANTS, keys.SUMMARY, keys.MANDATED):
+        assert not await listener.allows(reader, "state.get", key=(prefix + PETRA.id + WEST.id).hex())
+    for grantee in (reader.id, consent.EVERYBODY):
+        assert await listener.allows(reader, "state.get", key=consent.GRANTS.key(PETRA.id, grantee).hex())
+    listener.world.ok(PETRA, kit.granting("block", reader, effect="deny", purposes=None))
+    assert len(await listener.events(reader, PETRA, kinds=["consent.granted"])) == 2
+
+
+async def test_the_patient_and_her_representative_see_all_of_her_events(listener):
+    listener.world.ok(PETRA, care.appointing(PAUL))
+    event_count = sum(PETRA.id in event.subjects for event in listener.world.history)
+    assert [len(await listener.events(caller, PETRA)) for caller in (PETRA, PAUL)] == [event_count] * 2
+
+
+async def test_a_later_page_does_not_read_the_chart_again(listener):
+    listener.world.ok(PETRA, kit.granting("south", SOUTH, compartments=[GENERAL]))
+    await listener.events(DORA, PETRA)
+    cursor = listener.rows[-1].cursor
+    listener.write(NORTH, "later", GENERAL)
+    listener.pages.clear()
+    assert await listener.events(DORA, PETRA, after=str(cursor))
+    assert all(row.cursor > cursor for page in listener.pages for row in page)
+
+
+async def test_a_small_limit_skips_hidden_events_in_large_pages(listener):
+    release = Event("disclosure.attested", [PETRA.id, SOUTH.id, DAN.id], bytes(32), 0, 0, b"")
+    listener.world.history = [release] * 50
+    assert await listener.events(DORA, SOUTH, limit=1) == []
+    assert [len(page) for page in listener.pages] == [1, 49]
