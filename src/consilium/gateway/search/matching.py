@@ -35,11 +35,11 @@ def matching_positions(chart: OpenChart, index: TypeIndex, criteria: Sequence[Cr
 
 
 def matching_halves(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> list[Entry]:
-    """Return the systolic and diastolic values that a search by code or id finds, unless it finds their panel."""
+    """Return the derived pressures that a search by code, value or id finds, unless it finds their panel."""
     if index.type != "Observation" or not any(
         isinstance(criterion, Comparison)
         and not criterion.negated
-        and criterion.parameter.name in ("_id", "code", "code-value-quantity", "combo-code")
+        and criterion.parameter.name in ("_id", "code", "code-value-quantity", "combo-code", "value-quantity")
         for criterion in criteria
     ):
         return []

@@ -21,6 +21,11 @@ RESULTS = {
     "code=8480-6,8462-4&_sort=value-quantity": [125, 210],
     "code=8480-6,8462-4,85354-9": [PANEL],
     "code:text=systolic": [210],
+    "category=vital-signs&value-quantity=gt180": [210],
+    "combo-code=8480-6&value-quantity=gt180": [210],
+    "combo-value-quantity=gt180": [PANEL],
+    "code=8480-6&_summary=true": [210],
+    "code=8480-6&_revinclude=Provenance:target&_sort=-date": [210],
     "code:not=85354-9": [],
     "combo-code=8480-6": [PANEL],
     "combo-code-value-quantity=8480-6$gt180": [PANEL],
@@ -59,6 +64,18 @@ async def test_a_derived_value_can_be_read_and_its_references_followed(desk):
     assert await desk.endpoint.get(f"Observation/{systolic['id']}") == systolic
     assert len((await desk.endpoint.get(systolic["derivedFrom"][0]["reference"]))["component"]) == 2
     assert len(await desk.search(f"DiagnosticReport?patient={desk.who}&result.code=8480-6")) == 1
+
+
+async def test_derived_values_are_counted_and_paged(desk):
+    query = f"Observation?patient={desk.who}&code=8480-6,8462-4"
+    assert (await desk.endpoint.get(f"{query}&_summary=count"))["total"] == 2
+    assert (await desk.endpoint.get(f"{query},85354-9&_summary=count"))["total"] == 1
+    first_page = await desk.endpoint.get(f"{query}&_count=1&_sort=value-quantity")
+    (next_url,) = (link["url"] for link in first_page["link"] if link["relation"] == "next")
+    (systolic,) = await desk.search(next_url.partition("/fhir/")[2])
+    assert (first_page["total"], systolic["valueQuantity"]["value"]) == (2, 210)
+    version = systolic["meta"]["versionId"]
+    assert await desk.endpoint.get(f"Observation/{systolic['id']}/_history/{version}") == systolic
 
 
 async def test_the_criteria_of_subscriptions_and_exports_select_the_panel(desk):

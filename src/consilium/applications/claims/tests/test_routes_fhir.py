@@ -62,6 +62,8 @@ async def test_a_claim_is_submitted_once_decided_paid_and_explained(partners):
     assert explanation["insurer"]["display"] == "node-1"
     bundle = valid(await partners.clinic.get(f"/fhir/Patient/{card['account']}/$explanation-of-benefit"))
     assert [one["resource"] for one in bundle["entry"]] == [explanation]
+    path = f"/fhir/Patient/{card['account']}/$explanation-of-benefit?_count=100"
+    assert valid(await partners.clinic.get(path))["entry"] == bundle["entry"]
     (payment,) = ok(await partners.clinic.get(f"{APP}/payments")).json
     assert payment["parts"] == [{"claim": first["id"], "number": "F-1", "amount": "100.00"}]
 
