@@ -1,5 +1,5 @@
 // Recognizes advance directives and resuscitation decisions, which sources record in four resource types.
-// `gateway/bulk/summary/directives.py` follows the same rules.
+// `formats/clinical/directives.py` follows the same rules.
 
 import { conceptText, qualified, recordedName, type Formats } from "./datatypes.ts";
 import { codes, distinct, fold, join, list, objects, select, text, type Json } from "./elements.ts";

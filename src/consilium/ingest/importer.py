@@ -34,13 +34,16 @@ from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
+from consilium.ingest.consent.choices import is_denial, review_reason
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines, read_own_record
 from consilium.ingest.matching.registrations import source_of
 from consilium.ingest.payloads import Prepared, prepare
+from consilium.ingest.readers.hl7v2 import opt_outs
 from consilium.ingest.readers.input_files import read_chart
+from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems
 from consilium.ledger.errors import Refused
@@ -63,6 +66,7 @@ class Recorded(Imported):
         corrected: The number of entries that replaced an earlier version.
         unapplied: The HL7 v2 status changes and corrections whose earlier record was not found, which a person must
             check. Send such messages through `consilium records import` or MLLP, which remember order numbers.
+            It also lists each Consent or segment that restricts sharing, because this function only stores it.
     """
 
     classes: tuple[tuple[int, ...], ...] = ()
@@ -120,7 +124,10 @@ async def import_bundle(
     table = network_table() if classification is None else extended_table(classification)
     table = table.with_screening(screen_letters)
     skipped_problems = Problems()
-    parsed_bundle = await asyncio.to_thread(read_chart, bundle, skipped_problems if partial else None)
+    unconverted: list[Unconverted] = []
+    parsed_bundle = await asyncio.to_thread(
+        read_chart, bundle, skipped_problems if partial else None, unconverted=unconverted
+    )
     prepared, sensitive_classes = await _classify_bundle(session, parsed_bundle, table, earlier)
     patient_session = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
     if save is None and await session.state(charts.PATIENTS, patient.identity) is None:
@@ -168,8 +175,25 @@ async def import_bundle(
         sensitive={**(earlier or {}), **sensitive_classes},
         skipped=changes.duplicates + changes.older + changes.erased,
         corrected=linked_count,
-        unapplied=tuple(f"{change.label}: no earlier record was changed" for change in changes.unresolved),
+        unapplied=(
+            *(f"{change.label}: no earlier record was changed" for change in changes.unresolved),
+            *await asyncio.to_thread(_unapplied_choices, parsed_bundle),
+            *(
+                f"{content.location}: {content.reason}"
+                for content in unconverted
+                if content.reason == opt_outs.NOT_APPLIED
+            ),
+        ),
     )
+
+
+def _unapplied_choices(bundle: Bundle) -> list[str]:
+    consents = (json.loads(entry.raw) for entry in bundle.entries if entry.resource_type == "Consent")
+    return [
+        f"Consent {consent.get('id', 'without an id')}: the choice about sharing was stored but not applied"
+        for consent in consents
+        if is_denial(consent) or review_reason(consent)
+    ]
 
 
 async def _require_same_person(

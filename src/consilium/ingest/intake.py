@@ -40,7 +40,7 @@ from consilium.ingest.classification.letters import LETTER_TYPES, is_letter
 from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
-from consilium.ingest.consent.denials import Denials
+from consilium.ingest.consent.denials import Denials, not_applied
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_import
@@ -538,6 +538,10 @@ class Intake:
                 if wallet is not None:
                     await writing.invite(Session(self._rpc, self._genesis, wallet), self._session.identity)
                     class_map = await recording.class_map_from(self._session, wallet)
+                if any(difference.is_opt_out for difference in plan.differences):
+                    reason = "a repair found an earlier opt-out, so send it again if it still holds"
+                    denials = Denials(self._session, self._journal.database)
+                    await denials.hold(not_applied(patient, {}, "records repair", reason))
                 await self._classifier.note_found(patient, plan.sensitive_records())
                 await self._classifier.note_served_ids(patient, plan.changes)
                 await self._driver.write(patient, plan.changes, class_map)

@@ -121,6 +121,7 @@ def _chart_value(plan: RepairPlan) -> dict[str, Any]:
         "unreadable": [{"record": record_id.hex(), "code": code} for record_id, code in plan.unreadable],
         "records_without_original": plan.without_original,
         "protected": plan.protected,
+        "unapplied_opt_out": any(difference.is_opt_out for difference in plan.differences),
         "changes": [
             {
                 "action": difference.action,
@@ -159,6 +160,8 @@ def _show(result: Mapping[str, Any], console: Console) -> None:
             say(
                 f"Patient {chart['patient']}: the original {original['record']} is unusable ({original['code']})."
             )
+        if chart["unapplied_opt_out"]:
+            say(f"Patient {chart['patient']}: a repair applies no opt-out. Send it again if it still holds.")
         if chart["protected"]:
             say(
                 f"Patient {chart['patient']}: records skipped after a correction or an erasure: {chart['protected']}."

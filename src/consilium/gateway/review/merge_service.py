@@ -67,11 +67,7 @@ class MergeService:
                 return staff_merges.merge_accounts(transaction, survivor, retired, self._decision(reason))
 
         merge = await self._audited("made", await self._database.run(store))
-        try:
-            await Denials(self._institution, self._database).review_merge(survivor)
-        except Refused as refusal:
-            if not is_node_error(refusal):  # Staff can merge while their node is down.
-                raise
+        await Denials(self._institution, self._database).review_merge(survivor, merge.number)
         return merge
 
     async def merge_numbers(

@@ -3,7 +3,7 @@
 Each rule can add categories:
 
 1. *label*: security labels, by the HL7 v3 sensitivity hierarchy. An unknown label means restricted.
-2. *confidentiality*: R or V without a sensitivity label means restricted.
+2. *confidentiality*: R or V without a sensitivity label means restricted. So does a Consent that names exclusions.
 3. *code*: clinical codes anywhere in the resource, including contained resources.
 4. *word*: keywords in displays, notes and text (`word_search`).
 5. *author*: anything written by a Part 2 programme is substance use (42 CFR 2.11, 2.12).
@@ -32,6 +32,7 @@ from consilium.contracts.kernel.classes import (
     SENSITIVE,
     SUBSTANCE_USE,
 )
+from consilium.formats.clinical.directives import is_directive
 from consilium.formats.fhir.values import parts
 from consilium.ingest.classification.letters import (
     LetterScreen,
@@ -242,12 +243,25 @@ def _by_content(evidence: _Evidence, resource: Mapping[str, Any], table: Table) 
             _by_keywords(evidence, {**resource, "valueString": ""}, table)
         if not link_elements(resource, table).isdisjoint(elements):
             evidence.links = links_of(resource, table)
+    if resource_type == "Consent" and _names_exclusions(resource, objects):
+        evidence.add("confidentiality", [RESTRICTED], "it names whom or what the patient excludes")
     is_restricted = evidence.confidentiality in _RESTRICTING
     if is_restricted and not evidence.classes:
         evidence.add("confidentiality", [RESTRICTED], f"confidentiality {evidence.confidentiality}")
     # A letter's keywords come last, so that they add to the sender's restriction instead of replacing it.
     for category, keyword in evidence.letter_keywords.items():
         evidence.add("word", [category], keyword, firm=False)
+
+
+def _names_exclusions(consent: Mapping[str, Any], objects: Sequence[Mapping[str, Any]]) -> bool:
+    """Return whether a privacy Consent would tell the remaining readers what is hidden, or from whom."""
+    codes = {code for _, code in _codings(objects)}
+    return (
+        "patient-privacy" in codes
+        and ("OPTOUT" in codes or any(element.get("type") == "deny" for element in objects))
+        and any(element.keys() & {"actor", "securityLabel", "meaning"} for element in objects)
+        and not is_directive(consent)
+    )
 
 
 def _screen_letters(

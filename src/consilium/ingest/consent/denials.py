@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
 
 from consilium.client.linking.accounts import links_of
 from consilium.client.operations.consent.consent import grant_provisions
+from consilium.client.operations.network.history import ConsentLine, consents_of
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.contracts.access.consent import CONSENTS, DENY, EVERYBODY, GRANTS, actors_of
+from consilium.contracts.access.consent import CONSENTS, DENY, EVERYBODY, actors_of
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.people.identity import IDENTITIES, KEYS
+from consilium.contracts.kernel.purposes import covers
+from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE
+from consilium.contracts.people.identity import GUEST, IDENTITIES, KEYS, PATIENT
 from consilium.contracts.people.teams import TEAMS
 from consilium.database import TRANSIENT, Database, staff_merges
 from consilium.database.managed_wallets import CLAIMED, ManagedWallets
-from consilium.ingest.consent.choices import is_denial, is_ended, read_denial
+from consilium.ingest.consent.choices import is_denial, read_denial, review_reason
 from consilium.ingest.consent.fhir_import import placeholder_class_map
 from consilium.ingest.review.items import NO_ORIGINAL, NOT_RECORDED, Finding
 from consilium.ingest.review.ranking import HARM
@@ -27,7 +31,7 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_node_error, is_transient_error
 
 NOT_APPLIED: Final = "consent.not_applied"
 NOT_MANAGED: Final = "this institution cannot sign for one of the patient's accounts"
@@ -79,14 +83,15 @@ class Denials:
                 if is_outage(refusal):
                     raise
                 refusals.append(refusal)
+            # A merge that staff made meanwhile could not see this denial yet.
+            merged_accounts = await asyncio.to_thread(self._merged_accounts, patient)
+            accounts.extend({*merged_accounts} - {*accounts})
         if refusals:
             raise refusals[0]
 
     async def apply_or_hold(self, patient: bytes, resource: Mapping[str, Any], source: str) -> list[str]:
         """Apply an imported Consent's choice, or open a review item and return its message. An outage is raised."""
-        reason = (
-            "the sender ended a Consent, which changes no consent on the ledger" if is_ended(resource) else ""
-        )
+        reason = review_reason(resource)
         try:
             if is_denial(resource):
                 await self.apply(patient, resource)
@@ -97,24 +102,67 @@ class Denials:
         if not reason:
             return []
         finding = not_applied(patient, resource, source, reason)
-        await self._hold(finding)
+        await self.hold(finding)
         return [finding.message]
 
-    async def review_merge(self, survivor: bytes) -> None:
-        """Open a review item if only some of a patient's merged accounts have opted out."""
-        accounts, opted_out = await asyncio.to_thread(self._merged_accounts, survivor), []
-        for account in accounts:
-            grants = await self._session.state(GRANTS, account, EVERYBODY)
-            consents = await self._session.states(CONSENTS, grants.consents) if grants else []
-            roots = [consent.provisions[0] for consent in consents if consent]
-            opted_out.append(
-                any(root.effect == DENY and root.not_after > self._session.clock_ms for root in roots)
+    async def review_merge(self, survivor: bytes, merge_number: int) -> None:
+        """Open a review item if a patient's merged accounts have different denials, or if the node cannot tell."""
+        accounts = await asyncio.to_thread(self._merged_accounts, survivor)
+        try:
+            denials = {account: await self._denial_summaries(account) for account in accounts}
+        except Refused as refusal:
+            if not is_node_error(refusal):  # Staff can merge while their node is down.
+                raise
+            uncovered_accounts = [survivor]
+            message = (
+                "The node was down during a merge. If the patient has opted out, send the opt-out again."
             )
-        if any(opted_out) and not all(opted_out):
-            reason = "a merge has added an account that the opt-out does not cover, so send the opt-out again"
-            await self._hold(not_applied(accounts[opted_out.index(False)], {}, "merge", reason))
+        else:
+            all_denials = set().union(*denials.values())
+            uncovered_accounts = [account for account in accounts if denials[account] != all_denials]
+            message = (
+                "A merge has added an account that the patient's denial does not cover. Record it again."
+            )
+        if uncovered_accounts:
+            finding = not_applied(uncovered_accounts[0], {"id": merge_number}, "merge", "")
+            await self.hold(replace(finding, label=f"Merge {merge_number}", message=message))
 
-    async def _hold(self, finding: Finding) -> None:
+    async def _denial_summaries(self, account: bytes) -> set[tuple[object, ...]]:
+        """Describe an account's denials without their compartment IDs, which differ between accounts."""
+        return {
+            (
+                line.grantee,
+                frozenset(line.purposes),
+                line.compartments is None,
+                line.is_conditional,
+                line.not_after_ms,
+            )
+            for line in await self._current_consents(account)
+            if line.effect == DENY
+        }
+
+    async def _current_consents(self, account: bytes) -> list[ConsentLine]:
+        return [
+            line
+            for line in await consents_of(self._session.rpc, account)
+            if line.patient == account and line.standing(self._session.clock_ms) not in ("revoked", "expired")
+        ]
+
+    async def _shares_on_request(self, account: bytes) -> bool:
+        """Return whether a permit lets anyone but a relative or a guest, such as an app, read for `PATRQT`."""
+        for line in await self._current_consents(account):
+            if line.effect != DENY and any(
+                covers(REPRESENTATIVE_PURPOSE, purpose) for purpose in line.purposes
+            ):
+                consent = await self._session.state(CONSENTS, line.consent)
+                actors = actors_of(consent.provisions) if consent else [line.grantee or EVERYBODY]
+                readers = await self._session.states(IDENTITIES, actors)
+                if any(reader is None or reader.kind not in (PATIENT, GUEST) for reader in readers):
+                    return True
+        return False
+
+    async def hold(self, finding: Finding) -> None:
+        """Open a review item, even if the queue is full."""
         await asyncio.to_thread(lambda: ReviewQueue(self._database).hold(finding, is_acknowledged=True))
 
     async def _grant(self, wallet: Wallet, resource: Mapping[str, Any]) -> None:
@@ -123,7 +171,10 @@ class Denials:
             reader.rpc, reader.genesis, wallet, clock_ms=lambda: reader.clock_ms, certified=True
         )
         class_map = await class_map_from(session, wallet)
-        draft = await asyncio.to_thread(read_denial, resource, class_map, session.clock_ms)
+        spares_own_requests = not await self._shares_on_request(wallet.identity)
+        draft = await asyncio.to_thread(
+            read_denial, resource, class_map, session.clock_ms, spares_own_requests=spares_own_requests
+        )
         for renewal in range(RENEWALS_MAX):
             content = msgspec.json.encode([draft.provisions, draft.conditions, renewal])
             consent_id = _ID.digest(wallet.root, content)[:ID_BYTES]

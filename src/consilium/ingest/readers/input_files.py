@@ -306,10 +306,17 @@ class Reader:
                 )
 
 
-def read_chart(raw: bytes, left_out: Problems | None = None, senders: SenderProfiles = NO_PROFILES) -> Bundle:
+def read_chart(
+    raw: bytes,
+    left_out: Problems | None = None,
+    senders: SenderProfiles = NO_PROFILES,
+    *,
+    unconverted: list[Unconverted] | None = None,
+) -> Bundle:
     """Read one patient's records from unpacked bytes in any supported format.
 
-    If `left_out` is given, invalid resources are listed there instead of causing an error.
+    If `left_out` is given, invalid resources are listed there instead of causing an error. `unconverted` receives
+    the clinical content that was not converted.
 
     Raises:
         Refused: `bundle.*`, including if there is not exactly one patient.
@@ -320,6 +327,8 @@ def read_chart(raw: bytes, left_out: Problems | None = None, senders: SenderProf
         for outcome in input_files.outcomes:
             if outcome.refusal is not None:
                 raise outcome.refusal
+            if unconverted is not None:
+                unconverted += outcome.unconverted
             if left_out is not None:
                 left_out.join(outcome.left_out)
             elif outcome.left_out:

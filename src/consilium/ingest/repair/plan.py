@@ -17,6 +17,7 @@ from consilium.client.session import new_id
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir import values
 from consilium.formats.us_core.vital_signs import PANEL
+from consilium.ingest.consent.choices import is_denial
 from consilium.ingest.matching.blood_pressures import PressureCodes
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.conversions import GROUPED_KINDS, pair_conversions
@@ -52,6 +53,12 @@ class Difference(NamedTuple):
     name: str
     record: bytes
     elements: Mapping[str, tuple[Any, Any]]
+
+    @property
+    def is_opt_out(self) -> bool:
+        """Whether the change adds a Consent that denies access."""
+        new_elements = {name: new_value for name, (_, new_value) in self.elements.items()}
+        return is_denial({"resourceType": self.kind, **new_elements})
 
 
 @dataclass(slots=True)

@@ -1,10 +1,13 @@
 """An opt-out from a hospital's own system stops other hospitals' reads, or is visibly refused."""
 
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from unittest import mock
 
 import pytest
 
-from consilium.client.operations.charts import access
+from consilium.applications.recovery.tests.client_fixtures import quarter_day
+from consilium.client.operations.charts import access, linking
 from consilium.client.operations.consent import consent, emergency, representation
 from consilium.client.operations.network import credentials
 from consilium.client.operations.network.history import consents_of
@@ -17,8 +20,10 @@ from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.review.actions import Reviewer
 from consilium.gateway.review.merge_service import MergeService
 from consilium.ingest.consent.denials import managed_wallet
+from consilium.ingest.intake import ExternalAccount, Intake
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import later, network, staff
 from tests.unit.gateway.consent.routes_fixtures import TERMS
 from tests.unit.gateway.writes.desk import desk_at, entry
@@ -176,6 +181,14 @@ async def test_every_route_applies_an_opt_out(ward, route):
     assert not ward.review_items()
 
 
+async def test_a_backend_service_needs_only_the_scope_to_create_consents(ward):
+    ward.desk.log_in("ehr", "system/Consent.c")
+    requesters = ward.desk.endpoint.askers
+    requesters.one = replace(requesters.one, is_service=True)
+    await ward.post(201)
+    assert not await ward.is_shared()
+
+
 async def test_a_new_patient_can_opt_out_in_the_transaction_that_registers_her(ward):
     urn = "urn:uuid:0c3151bd-1cbf-4d64-b04d-cd9187a4c6e0"
     denial = opt_out("", patient={"reference": urn})
@@ -201,6 +214,7 @@ async def test_a_denial_that_cannot_be_applied_changes_nothing(ward):
     exception = {"type": "permit", "actor": recipient(ward.care.west.identity)}
     await ward.post(422, provision={"type": "deny", "provision": [exception]})
     await ward.post(422, provision={"type": "deny", "actor": recipient(b"x" * 16)})
+    await ward.post(422, policyRule=coded("v3-ActCode", "OPTOUT"), provision={"actor": exception["actor"]})
     await ward.post(422, policy=[{"uri": "https://example.org/policy"}])
     await ward.post(422, patient={"reference": f"Patient/{ward.care.petra.identity.hex()}"})
     for scope, patient, status in (
@@ -219,6 +233,7 @@ async def test_other_consents_leave_sharing_for_treatment_alone(ward):
     assert (await ward.post(201, status="proposed"))[1]["status"] == "proposed"
     for scope in ("treatment", "adr", "research"):
         await ward.connector(opt_out("p100", id=scope, scope=coded("consentscope", scope)))
+    await ward.connector(opt_out("p100", category=[coded("consentcategorycodes", "dnr")]))
     assert await ward.is_shared()
     assert not ward.review_items()
 
@@ -226,6 +241,98 @@ async def test_other_consents_leave_sharing_for_treatment_alone(ward):
 async def test_an_ended_permit_needs_review(ward):
     await ward.connector(opt_out("p100", status="inactive", provision={"type": "permit"}))
     await ward.drain()
+    assert [item.description.code for item in ward.review_items()] == ["consent.not_applied"]
+
+
+async def test_a_permit_that_also_restricts_sharing_needs_review(ward):
+    exception = {"type": "deny", "actor": recipient(ward.care.south.identity)}
+    await ward.connector(
+        opt_out("p100", id="plain", provision={"type": "permit"}),
+        opt_out("p100", id="except", provision={"type": "permit", "provision": [exception]}),
+        opt_out(
+            "p100",
+            id="only",
+            policyRule=coded("v3-ActCode", "OPTOUT"),
+            provision=exception | {"type": "permit"},
+        ),
+    )
+    await ward.drain()
+    assert {item.description.label for item in ward.review_items()} == {"Consent except", "Consent only"}
+
+
+async def test_a_denial_of_disclosure_for_a_named_purpose_needs_no_known_policy(ward):
+    provision = {
+        "type": "deny",
+        "action": [coded("consentaction", "disclose")],
+        "purpose": coded("v3-ActReason", "TREAT")["coding"],
+    }
+    await ward.post(201, policyRule=None, policy=[{"uri": "https://example.org/policy"}], provision=provision)
+    assert not await ward.is_shared()
+
+
+async def test_an_opt_out_spares_a_guardian_but_no_institution(ward):
+    care, signer = ward.care, ward.signer()
+    await ward.admit(DUPLICATE)
+    guardian = ward.signer(DUPLICATE)
+    await representation.appoint(
+        signer, await representation.appointment(signer, guardian.identity, "guardian", quarter_day(care))
+    )
+    await ward.post(201)
+    assert await ward.is_shared(reader=guardian, purpose="PATRQT")
+    assert not await ward.is_shared()
+    await consent.grant(signer, care.south.identity, ["PATRQT"], not_after_ms=later(care))
+    await ward.post(201)
+    assert not await ward.is_shared(purpose="PATRQT")
+
+
+async def test_the_sdk_and_a_repair_report_an_opt_out_that_they_only_store(ward):
+    await ward.send(PROTECTED)
+    await ward.drain()
+    session, senders = ward.session, SenderProfiles([Hl7Sender(opt_out_when=["PD1-12=Y"])])
+    intake = Intake(
+        session.rpc, session.genesis, session.wallet, ExternalAccount(ward.account()), ward.journal
+    )
+    plan = await intake.repair(ward.account(), senders, apply=True)
+    assert any(difference.is_opt_out for difference in plan.differences)
+    assert [item.description.code for item in ward.review_items()] == ["consent.not_applied"]
+    (warning,) = (await ward.sdk(export(NORA, opt_out("p100")))).unapplied
+    assert warning.startswith("Consent choice")
+    (warning,) = (await ward.sdk(hl7("ADT^A08", 2, RESCINDED).encode())).unapplied
+    assert "restricts sharing" in warning
+
+
+async def test_the_remaining_readers_cannot_read_what_a_denial_hides(ward):
+    provision = {"type": "deny", "securityLabel": coded("v3-ActCode", "ETH")["coding"]}
+    await ward.desk.bundle(
+        "transaction", entry("POST", "Consent", opt_out(ward.desk.who, provision=provision))
+    )
+    ((line, _),) = await ward.chart("Consent")
+    assert await ward.is_shared()
+    assert not (await access.request(ward.care.south, "TREAT", record_ids=[line.record])).allowed
+
+
+async def test_an_opt_out_covers_a_linked_account(ward):
+    await ward.admit(DUPLICATE)
+    await linking.link(ward.session, ward.signer().wallet, ward.signer(DUPLICATE).wallet)
+    await ward.post(201)
+    assert not await ward.is_shared(DUPLICATE)
+
+
+@pytest.mark.parametrize("case", ["outage", "research", "named"])
+async def test_a_merge_needs_review_unless_the_denials_are_known_to_agree(ward, monkeypatch, case):
+    await ward.admit(DUPLICATE)
+    actors = {"actor": recipient(ward.care.south.identity)} if case == "named" else {}
+    await ward.post(201, provision={"type": "deny", **actors})
+    if case == "research":
+        await ward.connector(opt_out("p200", scope=coded("consentscope", "research")))
+    await ward.drain()
+    if case == "outage":
+        monkeypatch.setattr(
+            "consilium.ingest.consent.denials.consents_of",
+            mock.AsyncMock(side_effect=Refused("rpc.unreachable")),
+        )
+    merges = MergeService(ReviewQueue(ward.database), ward.session, Reviewer("clerk"), None)
+    await merges.merge(ward.account(), ward.account(DUPLICATE), "the same person")
     assert [item.description.code for item in ward.review_items()] == ["consent.not_applied"]
 
 

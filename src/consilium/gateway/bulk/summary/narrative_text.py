@@ -7,6 +7,7 @@ from typing import Any, Final
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.formats.clinical.courses import may_have_ended
 from consilium.formats.clinical.decisions import is_review
+from consilium.formats.clinical.directives import provisions_text
 from consilium.formats.clinical.records import dosage_steps, modifier_urls, status_text
 from consilium.formats.fhir.display import (
     ClinicalDate,
@@ -22,7 +23,6 @@ from consilium.formats.fhir.display import (
 from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.partly_converted import PARTLY_CONVERTED, unconverted_text, warning_text
 from consilium.formats.fhir.values import Resource, code, parts, text
-from consilium.gateway.bulk.summary.directives import provisions_text
 from consilium.gateway.bulk.summary.records import Record, resolve
 from consilium.gateway.bulk.summary.results import (
     SEVERE,

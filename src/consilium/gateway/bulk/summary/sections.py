@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from consilium.formats.clinical.decisions import Decisions
+from consilium.formats.clinical.directives import is_directive
 from consilium.formats.clinical.medication_conflicts import reconcile_medications
 from consilium.formats.clinical.order_links import OrderLinks
 from consilium.formats.clinical.reconcile import Reconciled, absence_scope, has_no_information, is_in_effect
@@ -23,7 +24,6 @@ from consilium.formats.fhir.display import ClinicalDate, date_at
 from consilium.formats.fhir.values import code
 from consilium.formats.terminology import MEDICATIONS, Tables
 from consilium.gateway.bulk.summary import reconciliation
-from consilium.gateway.bulk.summary.directives import is_directive
 from consilium.gateway.bulk.summary.reconciliation import is_past_problem
 from consilium.gateway.bulk.summary.records import Record, find_resource, resolve
 from consilium.gateway.charts.chart import Entry, OpenChart

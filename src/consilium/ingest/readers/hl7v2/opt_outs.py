@@ -22,7 +22,7 @@ _SHARING_WORDS: Final = re.compile(
 )
 _RESTRICTING_STATUSES: Final = ("L", "R", "X")
 """The codes in CON-11 for a limited, a refused and a rescinded consent."""
-_NOT_APPLIED: Final = (
+NOT_APPLIED: Final = (
     "the patient restricts sharing, but other institutions may still read: record her choice, and set "
     "`opt_out_when` in the sender's profile"
 )
@@ -46,10 +46,10 @@ def drafts(message: ParsedMessage) -> Iterator[Draft]:
             _counts(message, con) or not con.peek(2, 0) or _SHARING_WORDS.search(con.peek(2, 0))
         )
         if may_concern_sharing and con.peek(11).upper() in _RESTRICTING_STATUSES:
-            con.drop(_NOT_APPLIED)
+            con.drop(NOT_APPLIED)
     for arv in message.all("ARV"):
         if _counts(message, arv) and arv.peek(3).upper() == "OO":
-            arv.drop(_NOT_APPLIED)
+            arv.drop(NOT_APPLIED)
 
 
 def _meets(message: ParsedMessage, rule: str) -> bool:
