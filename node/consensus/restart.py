@@ -238,13 +238,13 @@ class Restart:
 
     async def _handle_status(self, peer: bytes, body: bytes) -> None:
         status = codec.decode(body, Status, STATUS_BYTES_MAX)
-        if status.nonce != self._nonce or self.verdict is not None:
+        if not self._expects(status):
             return
         context = self._executor.context
         verified_status = await asyncio.to_thread(
             verify_status, status, self._key, context.chain_id, self._trusted_validator_sets()
         )
-        if self.verdict is not None:
+        if not self._expects(status):
             return  # The check has ended meanwhile.
         # This validator's own signatures are evidence even if the peer's tip is unverifiable or was discarded.
         self._add_own_votes(status.said)
@@ -253,6 +253,9 @@ class Restart:
             if verified_status is not None:
                 self._answers[peer] = replace(verified_status, votes=())
         self._response_received.set()
+
+    def _expects(self, status: Status) -> bool:
+        return status.nonce == self._nonce and self.verdict is None
 
     def _add_own_votes(self, votes: Iterable[Said]) -> None:
         """Update this validator's own status with its tip and these verified votes, and assess its log again."""

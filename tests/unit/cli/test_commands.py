@@ -207,7 +207,7 @@ def test_a_failed_first_join_can_be_retried(monkeypatch: pytest.MonkeyPatch) -> 
     run("network", "found", "anna/card.json", "--out", "genesis.json")
     join = ("node", "join", "anna", "--genesis", "genesis.json")
 
-    def full(config: object) -> None:
+    def full(config: object, is_first_join: bool) -> None:
         raise Refused("store.full", "")
 
     with monkeypatch.context() as patched:

@@ -11,7 +11,7 @@ PAGES = "docs/guides/operators"
 COMMANDS = [
     command
     for name, value in vars(guide).items()
-    if name.isupper()
+    if name.isupper() and isinstance(value, tuple)
     for command in ([value] if isinstance(value, guide.Command) else value)
 ]
 
