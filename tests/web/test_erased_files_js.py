@@ -125,6 +125,13 @@ async def test_a_file_goes_with_the_last_record_that_needs_it(consilium_cluster,
     assert await erase(shown_elsewhere) == (set(), ids(*unrelated, foreign))
 
 
+async def test_a_file_stays_if_a_narrative_shows_it(consilium_cluster, erase):
+    file = binary(name="wound")
+    note = record("Composition", text={"div": '<div><img src="Binary/wound"/></div>'})
+    await store(consilium_cluster, file, note, photo := record("Media", content={"url": url_of(file)}))
+    assert await erase(photo) == (ids(file), ids(file, note))
+
+
 async def test_an_authors_request_includes_only_the_unshared_file(consilium_cluster):
     cluster, own, shared = consilium_cluster, binary(), binary()
     documents = [document(url_of(own)), document(url_of(shared))]

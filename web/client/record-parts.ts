@@ -5,8 +5,10 @@ import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
 import { LARGE, read, stream } from "./reading.js";
 import type { Session } from "./session.js";
 
-const OUTAGE_CODES = /^(rpc\.|quota\.|custodian\.stale|vault\.(behind|unavailable))/;
+const OUTAGE_CODES = /^(rpc\.|custodian\.stale|vault\.(behind|unavailable))/;
 const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
+const NARRATIVE_URL = /(?<=(?:src|href)=["'])[^"']+/g;
+const REFERENCE_KEYS = ["reference", "valueUri", "valueUrl", "div"];
 const RESOURCE_BYTES_MAX = 16 * 1024 * 1024;
 
 type Header = Record<"resource_type" | "resource_id" | "full_url", string>;
@@ -18,8 +20,10 @@ function linksOf({ resource_type: type, resource_id: id, full_url: fullUrl }: He
   const [attachments, references] = [[] as string[], [] as string[]];
   try {
     JSON.parse(text, (key, value: unknown) => {
-      const urls = key === "url" ? attachments : key === "reference" && !["AuditEvent", "Provenance"].includes(type) ? references : null;
-      if (urls && typeof value === "string") urls.push(...value.split("/_history", 1).filter((url) => FILE_URL.test(url)));
+      const urls = key === "url" ? attachments : REFERENCE_KEYS.includes(key) && !["AuditEvent", "Provenance"].includes(type) ? references : null;
+      if (!urls || typeof value !== "string") return;
+      const candidates: string[] = key === "div" ? value.match(NARRATIVE_URL) ?? [] : [value];
+      urls.push(...candidates.map((url) => url.split("/_history")[0]).filter((url) => FILE_URL.test(url)));
     });
   } catch {
     // A file that is not JSON refers to no other file.
@@ -50,15 +54,18 @@ export async function partsToErase(session: Session, patient: string, recordIds:
     return versionIds;
   }
 
+  /** A used-up quota for reading stops an erasure only if it could leave a large file's content, which nobody could find again. */
+  function unlessUnreadable(error: { code?: string }): void {
+    if (!error.code || OUTAGE_CODES.test(error.code)) throw error;
+    if (error.code.startsWith("quota.") && [...ownerIds].some((id) => byAuthorOf(id, lineById.keys()).some(isPart))) throw error;
+  }
+
   async function readLinks(ids: string[]): Promise<void> {
     const ownerById = new Map(ids.filter((id) => !isPart(id) && !linksById.has(id)).map((id) => [byAuthorOf(id, [listingId(id)])[0] ?? id, id]));
     for (const ownerId of ownerById.values()) linksById.set(ownerId, null);
     const note = (id: string, links: Links) => {
       linksById.set(ownerById.get(id)!, links);
       for (const name of [links.fullUrl, links.localName]) idsByName.set(name, [...(idsByName.get(name) ?? []), ownerById.get(id)!]);
-    };
-    const unlessUnreadable = (error: { code?: string }) => {
-      if (!error.code || OUTAGE_CODES.test(error.code)) throw error;
     };
     for await (const { asked, opened, withheld } of read(session, [...ownerById.keys()])) {
       for (const { record, header, payload } of opened) note(record, linksOf(header, new TextDecoder().decode(payload)));
@@ -79,11 +86,11 @@ export async function partsToErase(session: Session, patient: string, recordIds:
   }
 
   const ownerIds = versions(recordIds);
-  await readLinks([...ownerIds]);
+  await readLinks([...ownerIds]).catch(unlessUnreadable);
   const urls = [...linksById].flatMap(([ownerId, links]) => links?.attachments.map((url) => [ownerId, url]) ?? []);
   const compartments = new Set([...ownerIds].map((id) => lineById.get(id)!.compartment));
   const isWithinReach = (line: Line) => session.identity === patient || [line.compartment, ...line.also].every((id) => compartments.has(id));
-  if (urls.length) await readLinks(lines.filter(isWithinReach).map((line) => line.record));
+  if (urls.length) await readLinks(lines.filter(isWithinReach).map((line) => line.record)).catch(unlessUnreadable);
 
   const [attachedIds, ownFileIds] = [new Set<string>(), new Set<string>()];
   for (const [ownerId, url] of urls) {
@@ -92,13 +99,20 @@ export async function partsToErase(session: Session, patient: string, recordIds:
     for (const fileId of fileIds) attachedIds.add(fileId);
     if (isOwn) for (const fileId of fileIds) ownFileIds.add(fileId);
   }
-  const neededIds = versions([...linksById].filter(([id]) => !ownerIds.has(id) && !ownFileIds.has(id))
-    .flatMap(([id, links]) => (links ? [...links.attachments, ...links.references].flatMap((url) => targets(id, url)) : byAuthorOf(id, ownFileIds))));
+  // Other authors learn a file's id only when it is anchored.
+  const couldRefer = (line: Line, file: Line) => line.author === file.author || line.recordedMs >= file.recordedMs;
+  const neededIds = versions(lines.filter(({ record }) => !ownerIds.has(record) && !ownFileIds.has(record) && !isPart(record)).flatMap((line) => {
+    const links = linksById.get(line.record);
+    if (!links) return [...ownFileIds].filter((id) => couldRefer(line, lineById.get(id)!));
+    return [...links.attachments, ...links.references].flatMap((url) => targets(line.record, url));
+  }));
+  const unreadableIds = [...linksById.keys()].filter((id) => !linksById.get(id));
+  const hasUnreadableFile = (id: string) => linksById.get(id)?.attachments.some((url) => !targets(id, url).length) && byAuthorOf(id, unreadableIds).length > 0;
   const erasedIds = [...new Set([...ownerIds, ...[...ownFileIds].filter((id) => !neededIds.has(id))])];
   const storedParts = erasedIds.flatMap((id) => byAuthorOf(id, [listingId(id), ...(linksById.get(id)?.contentIds ?? [])]));
   return {
     included: [...new Set([...erasedIds, ...storedParts])].filter((id) => !ownerIds.has(id) && !earlierById.has(id)), // The ledger adds later versions.
     keptFiles: [...attachedIds].filter((id) => !erasedIds.includes(id) && !earlierById.has(id)).toSorted(),
-    unreadRecords: erasedIds.filter((id) => linksById.get(id) === null).toSorted(),
+    unreadRecords: erasedIds.filter((id) => linksById.get(id) === null || hasUnreadableFile(id)).toSorted(),
   };
 }

@@ -171,7 +171,7 @@ export default {
   "erase.one.how": "Um einen einzelnen Eintrag löschen zu lassen, öffnen Sie ihn in „Meine Akte“ und wählen Sie „Löschen lassen“.",
   "erase.one.to": "Zu meiner Akte",
   "erase.fileKept": "Eine angehängte Datei bleibt erhalten, weil ein anderer Eintrag sie braucht oder brauchen könnte. Um sie zu entfernen, löschen Sie die Einträge, die sie noch zeigen.",
-  "erase.fileUnknown": "Der Eintrag war nicht lesbar. Falls er eine eigene Datei hatte, steht sie noch bei den Dokumenten.",
+  "erase.fileUnknown": "Der Eintrag war nicht vollständig lesbar. Falls er eine eigene Datei hatte, steht sie noch bei den Dokumenten.",
   "erase.gone": "Dieser Eintrag steht nicht in Ihrer Akte. Vielleicht ist er schon gelöscht.",
   "erase.key": "Neue Einträge wieder zulassen",
   "erase.key.why": "Eine Kategorie Ihrer Einträge wurde samt ihrem Schlüssel gelöscht. Neue Einträge dieser Kategorie warten, bis Sie einen neuen Schlüssel erstellen.",

@@ -171,7 +171,7 @@ export default {
   "erase.one.how": "To have a single entry erased, open it in “My records” and choose “Have it erased”.",
   "erase.one.to": "Go to my records",
   "erase.fileKept": "An attached file stays, because another entry needs it or may need it. To remove the file, erase the entries that still show it.",
-  "erase.fileUnknown": "The entry could not be read. If it had a separate file, that file is still among the documents.",
+  "erase.fileUnknown": "The entry could not be read completely. If it had a separate file, that file is still among the documents.",
   "erase.gone": "This entry is not among your records. It may be erased already.",
   "erase.key": "Allow new records again",
   "erase.key.why": "A category of your records was erased together with its key. New records of that category wait until you create a new key.",

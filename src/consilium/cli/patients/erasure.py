@@ -146,7 +146,7 @@ async def request(
     for record_id in result.unread_records:
         answer.value.setdefault("unread_records", []).append(record_id.hex())
         report.note(
-            f"Record {record_id.hex()} could not be read. If it had a separate file, that file stays."
+            f"Record {record_id.hex()} could not be read completely. If it had a separate file, that file stays."
         )
     if compartment is not None:
         await renew_after_erasure(session, signer, patient or session.identity, report)

@@ -64,7 +64,7 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
         unreached_institutions: The institutions that did not say whether they have merged this account.
         kept_files: The attached files that stay, because another record needs them or may need them. A request that
             names such a file erases it.
-        unread_records: The records that could not be read before the erasure, so that their files may remain.
+        unread_records: The records whose files may remain, because the record or the file could not be read.
     """
 
     linked_accounts: tuple[bytes, ...] | None = None

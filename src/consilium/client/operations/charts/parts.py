@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from consilium.client.content_ids import content_ids_in, is_content, is_listing, listing_id
@@ -23,7 +22,8 @@ from consilium.contracts.records.records import RECORDS
 from consilium.ledger.errors import Refused
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
-_OUTAGES: Final = ("rpc.", "quota.", "custodian.stale", "vault.behind", "vault.unavailable")
+_NARRATIVE_URL: Final = re.compile(r"""(?:src|href)=["']([^"']+)""")
+_OUTAGES: Final = ("rpc.", "custodian.stale", "vault.behind", "vault.unavailable")
 
 
 class ErasureParts(NamedTuple):
@@ -65,8 +65,7 @@ async def parts_of(
         Refused: `rpc.*` if a record cannot be read at present.
     """
     chart = _Chart(session, patient, await records_of(session.rpc, patient, with_parts=True))
-    authors = {line.author for line in chart.lines.values() if _is_part(line.record)}
-    owner_ids = {version for version in chart.versions(record_ids) if chart.lines[version].author in authors}
+    owner_ids = chart.possibly_large(chart.versions(record_ids))
     await chart.read(owner_ids)
     file_ids = (await chart.attached_files(owner_ids))[0] if with_binaries else set()
     return sorted((file_ids | chart.stored_parts(owner_ids | file_ids)).difference(record_ids))
@@ -81,30 +80,33 @@ async def parts_to_erase(session: Session, patient: bytes, record_ids: Collectio
         record_ids: The records, each of which stands for all its versions.
 
     Returns:
-        The parts. A file stays if another record refers to it, or if an unreadable record of its author might.
+        The parts. A file stays if another record refers to it, or if a record that was not read might.
 
     Raises:
         Refused: `rpc.*` if a record cannot be read at present.
     """
     chart = _Chart(session, patient, await records_of(session.rpc, patient, with_parts=True))
     owner_ids = chart.versions(record_ids)
+    # A patient may still erase after her quota for reading is used up. A small file that stays remains in her chart,
+    # but nobody could find a large file's content again.
+    chart.fails_without_quota = bool(chart.possibly_large(owner_ids))
     await chart.read(owner_ids)
     file_ids, doubtful_ids = await chart.attached_files(owner_ids)
     needed_ids: set[bytes] = set()
-    for other_id in chart.requested_ids - owner_ids - file_ids:
+    for other_id in chart.lines.keys() - owner_ids - file_ids:
         if links := chart.links.get(other_id):
             needed_ids.update(
                 *(chart.targets(other_id, url) for url in (*links.attachments, *links.references))
             )
-        else:
-            needed_ids |= chart.by_author_of(other_id, file_ids)
+        elif not _is_part(other_id):
+            needed_ids.update(file_id for file_id in file_ids if chart.could_refer(other_id, file_id))
     erased_ids = owner_ids | (file_ids - chart.versions(needed_ids))
     # The ledger adds a file's later versions to the erasure.
     later_ids = {line.later for line in chart.lines.values()}
     return ErasureParts(
         sorted(((erased_ids - later_ids) | chart.stored_parts(erased_ids)) - owner_ids),
         tuple(sorted((file_ids | doubtful_ids) - erased_ids - later_ids)),
-        tuple(sorted((erased_ids & chart.requested_ids) - chart.links.keys())),
+        tuple(sorted(filter(chart.has_unknown_files, erased_ids & chart.requested_ids))),
     )
 
 
@@ -117,6 +119,7 @@ class _Chart:
         self.lines = {line.record: line for line in lines if line.visible}
         self.links: dict[bytes, _Links] = {}
         self.requested_ids: set[bytes] = set()
+        self.fails_without_quota = True
 
     def versions(self, record_ids: Collection[bytes]) -> set[bytes]:
         later_ids = {line.record: line.later for line in self.lines.values() if line.later is not None}
@@ -131,6 +134,24 @@ class _Chart:
     def by_author_of(self, record_id: bytes, other_ids: Collection[bytes]) -> set[bytes]:
         author = self.lines[record_id].author
         return {other for other in other_ids if other in self.lines and self.lines[other].author == author}
+
+    def possibly_large(self, record_ids: set[bytes]) -> set[bytes]:
+        """Return the records whose author has stored a large file in the chart."""
+        authors = {line.author for line in self.lines.values() if _is_part(line.record)}
+        return {record_id for record_id in record_ids if self.lines[record_id].author in authors}
+
+    def could_refer(self, record_id: bytes, file_id: bytes) -> bool:
+        """Return whether an unread record could name a file. Other authors learn its id only when it is anchored."""
+        record, file = self.lines[record_id], self.lines[file_id]
+        return record.author == file.author or record.anchored_ms >= file.anchored_ms
+
+    def has_unknown_files(self, record_id: bytes) -> bool:
+        """Return whether a record is unreadable, or names a file that may be one of the unreadable records."""
+        if record_id not in self.links:
+            return True
+        return not all(self.targets(record_id, url) for url in self.links[record_id].attachments) and bool(
+            self.by_author_of(record_id, self.requested_ids - self.links.keys())
+        )
 
     def stored_parts(self, owner_ids: set[bytes]) -> set[bytes]:
         """Return the listings and content records of these records."""
@@ -202,12 +223,14 @@ class _Chart:
                 except Refused as refusal:
                     self._note_failure(owner_id, refusal)
             return
-        with _unless_unreadable():
+        try:
             async for part in charts.read_records(self._session, (), "PATRQT", list(owner_by_id)):
                 for record in part.opened:
                     await self._note(owner_by_id[record.record], record.header.fields, record.payload)
                 for withheld in part.withheld:
                     self._note_failure(owner_by_id.get(withheld.record or b""), withheld.refusal)
+        except Refused as refusal:
+            self._note_failure(None, refusal)
 
     async def _read_as_author(self, record_id: bytes, owner_id: bytes) -> None:
         session = self._session
@@ -223,7 +246,9 @@ class _Chart:
             self._ids_by_name.setdefault(name, set()).add(record_id)
 
     def _note_failure(self, record_id: bytes | None, refusal: Refused) -> None:
-        if refusal.code.startswith(_OUTAGES):
+        if refusal.code.startswith(_OUTAGES) or (
+            self.fails_without_quota and refusal.code.startswith("quota.")
+        ):
             raise refusal
         if record_id and refusal.code == "vault.oversized":
             self.links[record_id] = _Links()
@@ -232,16 +257,20 @@ class _Chart:
 def _links_of(header: HeaderFields, payload: bytes) -> _Links:
     elements = list(objects_in(parse_object(payload)))
 
-    def file_urls(key: str) -> set[str]:
-        urls = (str(element[key]).partition("/_history")[0] for element in elements if key in element)
-        return set(filter(_FILE_URL.fullmatch, urls))
+    def values_of(*keys: str) -> list[str]:
+        return [str(element[key]) for element in elements for key in keys if key in element]
 
+    def file_urls(urls: Iterable[str]) -> set[str]:
+        return set(filter(_FILE_URL.fullmatch, (url.partition("/_history")[0] for url in urls)))
+
+    references = values_of("reference", "valueUri", "valueUrl")
+    references += _NARRATIVE_URL.findall("".join(values_of("div")))
     return _Links(
         header.resource_type == "Binary",
         header.full_url,
         f"{described_type(header)}/{header.resource_id}",
-        file_urls("url"),
-        () if header.resource_type in ("AuditEvent", "Provenance") else file_urls("reference"),
+        file_urls(values_of("url")),
+        () if header.resource_type in ("AuditEvent", "Provenance") else file_urls(references),
         content_ids_in(payload),
     )
 
@@ -252,12 +281,3 @@ def _base_of(full_url: str) -> str:
 
 def _is_part(record_id: bytes) -> bool:
     return is_content(record_id) or is_listing(record_id)
-
-
-@contextmanager
-def _unless_unreadable() -> Iterator[None]:
-    try:
-        yield
-    except Refused as refusal:
-        if refusal.code.startswith(_OUTAGES):
-            raise

@@ -170,7 +170,11 @@ async def unlink(
             )
         for link in links_by_account[source_wallet.identity]:
             await erasing.request(
-                patient_session, "no-longer-needed", record_ids=[link.record], identifier=link.end
+                patient_session,
+                "no-longer-needed",
+                record_ids=[link.record],
+                identifier=link.end,
+                keeps_binaries=True,
             )
     return moved_records
 

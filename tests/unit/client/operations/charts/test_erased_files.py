@@ -1,0 +1,90 @@
+"""An erasure keeps and reports the files that its requester cannot check."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import charts, erasure
+from consilium.client.operations.consent import representation
+from consilium.client.operations.records import records
+from consilium.client.session import new_id
+from consilium.contracts.kernel.classes import HIV
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import network, staff
+from tests.unit.contracts.care import QUARTER_DAY
+
+
+@pytest.fixture
+async def care():
+    async with network() as memory_network:
+        yield memory_network
+
+
+def record(resource_type, name="", **elements):
+    content = json.dumps({"resourceType": resource_type, **elements}).encode()
+    return records.Payload(
+        content, HeaderFields(resource_type, name, "application/fhir+json"), record=new_id()
+    )
+
+
+SCAN = record("Binary", "scan", contentType="text/plain", data="AAAA")
+LETTER = record("DocumentReference", content=[{"attachment": {"url": "Binary/scan"}}])
+PHOTO = record("Media", content={"url": f"https://north.example/fhir/Binary/{SCAN.record.hex()}/_history/1"})
+
+
+async def store(care, author, *payloads):
+    class_map = await records.class_map_from(care.patient, care.petra)
+    await records.import_records(author, care.petra.identity, payloads, class_map=class_map)
+    await care.pass_time(1000)
+
+
+async def erase(care, requester, payload=LETTER):
+    """Return the result, and whether the erasure includes the scan."""
+    result = await erasure.request(
+        requester, "recorded-in-error", patient=care.petra.identity, record_ids=[payload.record]
+    )
+    return result, SCAN.record in (await erasure.status(requester, result[0].erasure)).records
+
+
+async def test_a_guardian_keeps_the_file_of_a_sensitive_record(care):
+    guardian = care.session(await staff(care.north, "mother", "patient"))
+    appointment = await representation.appointment(care.patient, guardian.identity, "guardian", QUARTER_DAY)
+    await representation.appoint(care.patient, appointment)
+    await store(care, care.north, SCAN, LETTER, replace(PHOTO, classes=(HIV,)))
+    result, includes_scan = await erase(care, guardian)
+    assert (result.kept_files, includes_scan) == ((SCAN.record,), False)
+
+
+async def test_an_institution_keeps_the_file_of_another_authors_record(care):
+    await store(care, care.north, SCAN, LETTER)
+    await store(care, care.south, PHOTO)
+    result, includes_scan = await erase(care, care.north)
+    assert (result.kept_files, includes_scan) == ((SCAN.record,), False)
+
+
+async def test_another_authors_earlier_record_keeps_no_file(care):
+    await store(care, care.south, record("Observation"))
+    await store(care, care.north, SCAN, PHOTO)
+    result, includes_scan = await erase(care, care.north, PHOTO)
+    assert (result.kept_files, includes_scan) == ((), True)
+
+
+@pytest.mark.parametrize(("unreadable", "code"), [(LETTER, "quota.patient_full"), (SCAN, "vault.unknown")])
+async def test_a_failed_read_is_reported_and_prevents_no_erasure(care, monkeypatch, unreadable, code):
+    await store(care, care.north, SCAN, LETTER)
+    read_records = charts.read_records
+
+    def read_others(session, custodians, purpose, record_ids):
+        if unreadable.record in record_ids:
+            raise Refused(code)
+        return read_records(session, custodians, purpose, record_ids)
+
+    monkeypatch.setattr(charts, "read_records", read_others)
+    result, includes_scan = await erase(care, care.patient)
+    assert (result[0].outcome, result.unread_records, includes_scan) == (
+        "carried-out",
+        (LETTER.record,),
+        False,
+    )
