@@ -6,7 +6,7 @@ one for the critical results and one for the others. A corrected result changes 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, NamedTuple
@@ -153,10 +153,10 @@ class Delivery:
             for part in item.parts
         ]
         known_records = {(kind, part.record) for kind, part in known_parts}
-        known_digests = {part.digest for _, part in known_parts if part.time_ms}
+        known_contents = _contents(part for _, part in known_parts if part.time_ms)
         new_notices = sorted(self._new_notices(), key=lambda notice: notice[1] not in STAY_KINDS)
         for new, kind, part, order in new_notices:
-            is_known = part.digest in known_digests or any(
+            is_known = (part.digest, _finding(part)) in known_contents or any(
                 (kind, version) in known_records for version in new.versions
             )
             if not is_known and self._audience.key == WRITER:
@@ -194,8 +194,7 @@ class Delivery:
                 part.digest,
                 part.change == "outdated",
             )
-            # The digest covers only a critical flag.
-            is_news |= not is_repair and is_abnormal(new_part.flag) and not is_abnormal(part.flag)
+            is_news |= not is_repair and _finding(new_part) not in (None, _finding(part))
             # A correction may have been read as a new record before the ledger linked it to its earlier version.
             parts_by_record.setdefault(new_part.record, new_part)
         if (new_parts := tuple(parts_by_record.values())) != item.parts:
@@ -274,9 +273,9 @@ class Delivery:
             if new.baseline is None and time_ms > 0 and is_historical(time_ms, new.line.anchored_ms)
         }
         # A sender may withdraw a resource and write the same content as another one.
-        earlier_digests = {
-            part.digest for new in reading.news for part in reading.notices_of(new.baseline).values()
-        }
+        earlier_contents = _contents(
+            part for new in reading.news for part in reading.notices_of(new.baseline).values()
+        )
         for new, kind, part, time_ms in candidates:
             entry = reading.entries[part.record]
             order = self._order_of(entry) if kind in ("result", "letter") else None
@@ -295,7 +294,7 @@ class Delivery:
             # A preliminary result that becomes final answers its order, although it says nothing new.
             if order is not None:
                 self._note_answer(order, entry)
-            if part.digest in earlier_digests or (entry.is_repair and new.new_count == 1):
+            if (part.digest, _finding(part)) in earlier_contents or (entry.is_repair and new.new_count == 1):
                 continue
             if order is not None or (not is_old and not is_released and self._is_wanted(new, kind, part)):
                 is_correction = earlier_part is not None and entry.type == "Observation"
@@ -432,6 +431,16 @@ class Delivery:
             audience=audience.key,
         )
         self._put(inbox.assigned(self._transaction, item, self._now_ms))
+
+
+def _finding(part: Part) -> tuple[str, str] | None:
+    """Return an abnormal part's flag and value. Its digest covers only a critical flag, and no contained result."""
+    return (part.flag, part.value) if is_abnormal(part.flag) else None
+
+
+def _contents(known_parts: Iterable[Part]) -> set[tuple[bytes, tuple[str, str] | None]]:
+    """Return the digests and findings with which another part would only repeat one of these."""
+    return {(part.digest, finding) for part in known_parts for finding in (None, _finding(part))}
 
 
 def _is_performed_by(institution: bytes, order: Follower) -> bool:

@@ -54,3 +54,28 @@ async def test_an_acknowledged_result_comes_back_if_it_is_flagged_later(database
     practice.acknowledge()
     await practice.receive(result(NOW, 3.9, flag), replaces=record_id)
     assert practice.kinds() == kinds
+
+
+def report_with(creatinine):
+    return result(NOW, resourceType="DiagnosticReport", contained=[result(NOW, creatinine, "H", CREATININE)])
+
+
+@pytest.mark.parametrize("is_new_version", [True, False])
+@pytest.mark.parametrize(
+    ("first", "second", "kinds"),
+    [
+        (report_with(1.3), report_with(3.9), ["result"]),
+        (result(NOW, 3.9, "N"), result(NOW, 3.9, "H"), ["result"]),
+        (report_with(3.9), report_with(3.9), []),
+        (result(NOW, 3.9, "H"), result(NOW, 3.9), []),
+    ],
+)
+async def test_only_a_new_finding_needs_another_acknowledgement(
+    database, first, second, kinds, is_new_version
+):
+    practice = Practice(database)
+    practice.do(following.start, FAMILY_DOCTOR)
+    record_id = await practice.receive(first)
+    practice.acknowledge()
+    await practice.receive(second, replaces=record_id if is_new_version else None)
+    assert practice.kinds() == kinds
