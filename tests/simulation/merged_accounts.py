@@ -11,6 +11,8 @@ from consilium.applications.messages.tests import simulation as messages
 from consilium.applications.prescription.tests import simulation as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.applications.vaccination.tests import simulation as vaccinations
+from consilium.gateway.applications.context import RouteContext
+from consilium.ledger.errors import Refused
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people
 from consilium.testkit.simulation.markers import new_marker
@@ -87,6 +89,22 @@ class Hospital:
         assert [dose["patient"] for dose in worklist["doses"]] == [self.retired], worklist
         return refill.json
 
+    async def read_with_one_reason(self):
+        """A stated reason covers one account, and the other account must not make the whole request fail."""
+        read_chart = RouteContext.chart
+
+        async def read_survivor(context, patient, *types, **options):
+            if patient.hex() == self.retired:
+                raise Refused("gateway.reason_required")
+            return await read_chart(context, patient, *types, **options)
+
+        orders = await self.orders(self.survivor, 3)
+        order_id = next(order["id"] for order in orders if order["status"] == "active")
+        with patch.object(RouteContext, "chart", read_survivor):
+            assert await self.get("vaccinator", f"/apps/vaccination/patients/{self.survivor}/cards") == []
+            query = {"patient": self.survivor, "order": f"MedicationRequest/{order_id}"}
+            assert (await self.post("prescriber", "/apps/prescription/refills", query))["parameters"]
+
     async def repeat_dose(self):
         """The two accounts have different names, so the same dose conflicts with the stored one."""
         vaccinator = self.world.http("North-vaccinator")
@@ -134,6 +152,7 @@ async def play(_run, world, _story):
     await world.institution("North").gateway.stop()
     await world.institution("North").start_gateway()
     await hospital.change_dosage(await hospital.expect(hospital.survivor, 1))
+    await hospital.read_with_one_reason()
     await hospital.post("desk", f"/staff/merges/{merge['id']}/undo", {"reason": "They are twins."})
     await hospital.expect(hospital.survivor, 0)
     await hospital.expect(hospital.retired, 1)

@@ -93,7 +93,7 @@ async def prepare_refill(context: Context, request: Request) -> Response:
         try:
             chart += await context.chart(account, "MedicationRequest", "Medication", permitted_only=True)
         except Refused as refusal:
-            if refusal.code != "gateway.denied":
+            if refusal.code not in ("gateway.denied", "gateway.reason_required"):
                 raise
     if query.order:
         order = renewals.find_by_reference(chart, query.order)

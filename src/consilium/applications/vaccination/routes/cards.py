@@ -138,7 +138,7 @@ async def _all_cards(
             try:
                 doses = await _attestable_doses(registry, account)
             except Refused as error:
-                if account == accounts[0] or error.code != "gateway.denied":
+                if account == accounts[0] or error.code not in ("gateway.denied", "gateway.reason_required"):
                     raise
                 continue
             if selection is None:

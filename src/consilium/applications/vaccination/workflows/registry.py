@@ -133,10 +133,14 @@ class DoseRegistry:
     async def in_stored_account(self, dose: Dose, *, by_order: bool = False) -> Dose:
         """Return a dose under the merged account that already has it, if any, so that it is not stored twice."""
         accounts = await self.context.merged_accounts(dose.account)
-        for account in accounts if len(accounts) > 1 else ():
-            if await self.find(candidate := replace(dose, account=account), by_order=by_order):
-                return candidate
-        return dose
+        stored_doses = [
+            stored_dose
+            for account in (accounts if len(accounts) > 1 else ())
+            if (stored_dose := await self.find(replace(dose, account=account), by_order=by_order))
+        ]
+        # If both charts have the dose, a correction or a retraction must reach its certificate.
+        stored_doses.sort(key=lambda stored_dose: stored_dose.state != "certified")
+        return replace(dose, account=stored_doses[0].account) if stored_doses else dose
 
     async def require_permit(self) -> str:
         """Check that the institution has a valid permit to certify vaccinations, and return its name in that permit.
