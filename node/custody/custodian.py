@@ -26,6 +26,7 @@ from consilium.client.crypto.envelope import (
     open_header_as_custodian,
     parse_anchored,
 )
+from consilium.client.crypto.listing_types import described_type
 from consilium.client.crypto.obligations import facts_of, open_conditions
 from consilium.client.crypto.record_streams import split_head
 from consilium.client.crypto.release import (
@@ -35,7 +36,6 @@ from consilium.client.crypto.release import (
 )
 from consilium.client.crypto.segments import make_segment_partial
 from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
-from consilium.client.documents.listings import described_type
 from consilium.client.operations.charts.access import release_digest
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Released

@@ -40,7 +40,7 @@ from consilium.ingest.classification.letters import LETTER_TYPES, is_letter
 from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
-from consilium.ingest.consent.denials import Denials, not_applied
+from consilium.ingest.denials import Denials, not_applied
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_import

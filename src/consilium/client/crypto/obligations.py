@@ -17,8 +17,8 @@ from nacl.utils import random
 
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import HeaderFields, envelope_digest, parse, reference_tag
+from consilium.client.crypto.listing_types import described_type
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
-from consilium.client.documents.listings import described_type
 from consilium.contracts.kernel.conditions import (
     CONDITIONS_BYTES_MAX,
     CONDITIONS_VERSION,

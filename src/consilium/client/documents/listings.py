@@ -15,13 +15,12 @@ import msgspec
 
 from consilium.client.crypto import stream
 from consilium.client.crypto.envelope import HEAD_BYTES_MAX, RESOURCE_TYPE_CHARS_MAX, HeaderFields
+from consilium.client.crypto.listing_types import LISTING_TYPE, TYPE_PREFIX
 
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope that is loaded with a chart."""
 INLINE_CHARS_MAX: Final = 16 * 1024
 """A listing keeps base64 data up to this length."""
-LISTING_TYPE: Final = "application/vnd.consilium.listing+json"
-TYPE_PREFIX: Final = "ListingOf"
 CAPABILITY: Final = "listings"
 """A node advertises this if its custodian treats `ListingOfDocumentReference` as `DocumentReference`."""
 FILE: Final = "urn:consilium:file"
@@ -105,11 +104,6 @@ def listing_header(header: HeaderFields, *, has_own_type: bool = False) -> Heade
     if not has_own_type or header.resource_type == "Binary" or len(resource_type) > RESOURCE_TYPE_CHARS_MAX:
         resource_type = header.resource_type
     return msgspec.structs.replace(header, resource_type=resource_type, media_type=LISTING_TYPE)
-
-
-def described_type(header: HeaderFields) -> str:
-    """Return a record's resource type. For a listing, return the type of the record that it describes."""
-    return header.resource_type.removeprefix(TYPE_PREFIX if header.media_type == LISTING_TYPE else "")
 
 
 def resource_listing(record_id: bytes, raw: bytes) -> bytes | None:

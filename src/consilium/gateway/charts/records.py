@@ -20,7 +20,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.client.documents.listings import described_type, facts_of, parse_object
+from consilium.client.crypto.listing_types import described_type
+from consilium.client.documents.listings import facts_of, parse_object
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Fetched, Opened
 from consilium.client.operations.charts.scope import Scope, scope_of

@@ -15,7 +15,7 @@ from consilium.gateway.mllp.findings import MessageFindings
 from consilium.gateway.mllp.header import Header
 from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds
-from consilium.ingest.consent import denials
+from consilium.ingest import denials
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import find_accounts
 from consilium.ingest.matching.patient_matching import OperatorChoice

@@ -16,7 +16,7 @@ from consilium.database.staff_merges import Decision, Merge, MergedPatient
 from consilium.gateway.audit.events import REVIEW, Activity
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.review.actions import Reviewer
-from consilium.ingest.consent.denials import Denials
+from consilium.ingest.denials import Denials
 from consilium.ingest.matching import merged_numbers
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import MERGE_UNDONE, NO_ORIGINAL, Detail, Finding

@@ -16,7 +16,7 @@ from consilium.gateway.writes.errors import INVALID
 from consilium.gateway.writes.requests import WriteResult
 from consilium.gateway.writes.steps import Step
 from consilium.ingest.consent.choices import is_denial
-from consilium.ingest.consent.denials import NOT_APPLIED, Denials, is_outage
+from consilium.ingest.denials import NOT_APPLIED, Denials, is_outage
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 

@@ -18,9 +18,9 @@ from typing import Final
 import msgspec
 
 from consilium.client.content_ids import content_ids_in, is_content
+from consilium.client.crypto.listing_types import LISTING_TYPE
 from consilium.client.documents import export_format as layout
 from consilium.client.documents.export_format import Entry, Index, bundles_of, resource_bytes
-from consilium.client.documents.listings import LISTING_TYPE
 from consilium.client.documents.package_files import PackageFiles
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.charts.export_verification import FILE_BYTES_MAX

@@ -19,7 +19,7 @@ from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.review.actions import Reviewer
 from consilium.gateway.review.merge_service import MergeService
-from consilium.ingest.consent.denials import managed_wallet
+from consilium.ingest.denials import managed_wallet
 from consilium.ingest.intake import ExternalAccount, Intake
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
@@ -328,7 +328,7 @@ async def test_a_merge_needs_review_unless_the_denials_are_known_to_agree(ward, 
     await ward.drain()
     if case == "outage":
         monkeypatch.setattr(
-            "consilium.ingest.consent.denials.consents_of",
+            "consilium.ingest.denials.consents_of",
             mock.AsyncMock(side_effect=Refused("rpc.unreachable")),
         )
     merges = MergeService(ReviewQueue(ward.database), ward.session, Reviewer("clerk"), None)
@@ -349,7 +349,7 @@ async def test_a_claimed_account_keeps_its_opt_out_and_a_new_one_needs_review(wa
 
 
 async def test_the_acknowledgement_warns_if_the_hospital_cannot_sign(ward, monkeypatch):
-    monkeypatch.setattr("consilium.ingest.consent.denials.managed_wallet", lambda database, account: None)
+    monkeypatch.setattr("consilium.ingest.denials.managed_wallet", lambda database, account: None)
     assert "not applied" in await ward.send(RESCINDED, opt_out_when=["CON-11=X"])
 
 

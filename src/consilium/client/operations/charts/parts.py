@@ -13,8 +13,9 @@ from typing import Final, NamedTuple
 from consilium.client.content_ids import content_ids_in, is_content, is_listing, listing_id
 from consilium.client.continuations import chain_from
 from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.crypto.listing_types import described_type
 from consilium.client.crypto.records import open_as_author
-from consilium.client.documents.listings import described_type, objects_in, parse_object
+from consilium.client.documents.listings import objects_in, parse_object
 from consilium.client.operations.charts import charts
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.session import Session
