@@ -36,10 +36,7 @@ def test_inspect_reads_a_nodes_card_genesis_and_wallet(node: Path) -> None:
     wallet = said(node / "institution.wallet")
     assert wallet["kind"] == "wallet"
     votes = [path for path in (node / "data" / "promise").iterdir() if path.name == "votes"]
-    assert said(votes[0], status=2)["error"]["code"] in (
-        "cli.cut_off",
-        "cli.not_ours",
-    )  # it has not voted yet
+    assert said(votes[0])["value"]["votes"]["height"] == 0, "the node has not voted yet"
 
 
 def test_inspect_reads_standard_input_like_a_file(node: Path) -> None:
