@@ -45,14 +45,14 @@ async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leav
     operators, folders = Operators(network), network.folders
     west, north, east = (folders[name] for name in ("west", "north", "east"))
 
-    async def run(name, section, block, **values):
+    async def run(name, section, block, *options, **values):
         """Type a block with its placeholders filled in, and return the JSON result of its last line."""
         await wait_visible(*folders.values())
         for line in blocks(section, "sh")[block]:
             words = [
                 {"SUCCESSOR": "north", "LEAVER": "west", **values}.get(word, word) for word in line.split()
             ]
-            output = await operators.type(name, " ".join([*words, "--json"]))
+            output = await operators.type(name, " ".join([*words, *options, "--json"]))
         return json.loads(output)
 
     async def approve(proposal):
@@ -115,8 +115,9 @@ async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leav
     assert (finished["complete"], finished["dependencies"]["envelopes"]) == (True, 0)
     assert (await run("west", LEAVE, 2))["removal"] == finished["removal"]
     # With three members left, each is a custodian of the lost record.
-    repairs = await asyncio.gather(*(run(name, FINISH, 0) for name in STAYING))
+    repairs = await asyncio.gather(*(run(name, FINISH, 0, "--accept-lost-envelopes=1") for name in STAYING))
     assert [one["lost_envelopes"] for one in repairs] == [1, 1, 1]
+    assert not json.loads(await attempt("node", "wait-repaired", north))["repaired"]
     assert lost.hex() in await attempt("backup", "missing", north)
     votes = await approve(finished["removal"])
     assert (votes[0]["dependencies"]["epochs"], votes[-1]["outcome"]) == (0, "accepted")
