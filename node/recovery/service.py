@@ -151,6 +151,8 @@ class RecoveryService:
         """Return the unheard nodes that may have become validators in blocks which this node has lost."""
         validators = self._executor.context.validators
         names = self._display_names(key for key in self._silent_peers() if key not in validators)
+        if 2 * len(names) <= validators.n:
+            names = []  # The known validators are a quorum even with these nodes, which are usually observers.
         return [*names, host] if (host := self._unknown_caller()) else names
 
     def _describe(self, recovery: Recovery) -> dict[str, Any]:
