@@ -167,10 +167,12 @@ async def test_an_export_and_a_share_link_give_the_dicom_files(region, tmp_path)
     )
     for words in (
         ("export", "images", folder, "--genesis", folder / "data" / "genesis.json"),
-        ("guest", "open", link.token, "--node", node),
+        ("guest", "open", "--node", node, "--", link.token),
     ):
         out = tmp_path / words[0]
-        result = await asyncio.to_thread(CliRunner().invoke, app, [*map(str, words), "--out", str(out)])
+        result = await asyncio.to_thread(
+            CliRunner().invoke, app, [*words[:2], "--out", str(out), *map(str, words[2:])]
+        )
         assert result.exit_code == 0, result.output
         assert sorted(path.read_bytes() for path in out.rglob("*.dcm")) == sorted(files)
 
