@@ -14,18 +14,26 @@ def test_twins_find_no_violation_in_three_views() -> None:
     assert report["equivocations_seen"] > 0
 
 
-def test_25_crash_cycles_lose_nothing() -> None:
-    report = report_of("scripts/crash --cycles 25 --seed 2")
-    assert (report["cycles"], report["lost_commits"], report["violations"]) == (25, 0, [])
+def in_gate_and_extended(gate_cycles, extended_cycles):
+    """The gate runs the first cycles of a seed, and the part `crashes` of `.ci/full` runs them all."""
+    longer_run = pytest.param(extended_cycles, marks=[pytest.mark.integration, pytest.mark.extended])
+    return pytest.mark.parametrize("cycles", [gate_cycles, longer_run])
+
+
+@in_gate_and_extended(10, 25)
+def test_crash_cycles_lose_nothing(cycles) -> None:
+    report = report_of(f"scripts/crash --cycles {cycles} --seed 2")
+    assert (report["cycles"], report["lost_commits"], report["violations"]) == (cycles, 0, [])
     assert report["acknowledged_commits"] > 0
 
 
-def test_8_bit_flips_lose_nothing() -> None:
+@in_gate_and_extended(3, 8)
+def test_bit_flips_lose_nothing(cycles) -> None:
     """A flip in the vault can destroy an envelope's only copy, so this test flips only the chain and the vote log."""
-    report = report_of("scripts/crash --cycles 8 --seed 1 --kinds flip-chain flip-promise")
-    assert (report["cycles"], report["lost_commits"], report["violations"]) == (8, 0, [])
+    report = report_of(f"scripts/crash --cycles {cycles} --seed 1 --kinds flip-chain flip-promise")
+    assert (report["cycles"], report["lost_commits"], report["violations"]) == (cycles, 0, [])
     assert report["acknowledged_commits"] > 0
-    assert sum(report["corruption"].values()) == 8
+    assert sum(report["corruption"].values()) == cycles
 
 
 def test_four_mutants_are_killed() -> None:

@@ -39,6 +39,7 @@ PARTS = {
     "applications": r"src/consilium/applications/",
     "cluster-a-f": r"tests/cluster/test_[a-f]",
     "cluster-g-z": r"tests/cluster/",
+    "crashes": r"tests/safety/",
     "other": r"",
 }
 """The parts in which `.ci/full` runs the extended tier. A file belongs to the first part that matches its path."""
