@@ -3,6 +3,7 @@
 import pytest
 
 from consilium.database import following
+from consilium.gateway.bulk.summary.results import worst_flag
 from consilium.gateway.inbox.delivery import order_name_of
 from consilium.gateway.inbox.views import item_view
 from tests.unit.gateway.inbox.fixtures import CREATININE, FLAGS, result
@@ -10,6 +11,7 @@ from tests.unit.gateway.inbox.practice import FAMILY_DOCTOR, MOSS, NOW, ORDER, O
 
 NORMAL_RESULTS = [result(NOW, 140, "N", {"text": f"Normal test {number}"}) for number in range(12)]
 HIGH_CREATININE = result(NOW, 3.9, "H", CREATININE)
+MISFLAGGED_CREATININE = result(NOW, 3.9, "N", CREATININE, referenceRange=[{"high": {"value": 1.2}}])
 
 
 @pytest.mark.parametrize(
@@ -19,6 +21,9 @@ HIGH_CREATININE = result(NOW, 3.9, "H", CREATININE)
         (result(NOW, 3.9), ""),
         (result(NOW, 3.9, referenceRange=[{"high": {"value": 1.2}}]), "above-range"),
         (result(NOW, 3.9, referenceRange=[{"low": {"value": 12}}]), "below-range"),
+        (MISFLAGGED_CREATININE, "above-range"),
+        (result(NOW, 3.9, "N", referenceRange=[{"low": {"value": 12}}]), "below-range"),
+        (result(NOW, 1, "N", component=[*NORMAL_RESULTS, MISFLAGGED_CREATININE]), "above-range"),
         (result(NOW, 3.9, interpretation=[{"text": "High"}]), "H"),
         (
             result(
@@ -44,6 +49,19 @@ async def test_a_finding_precedes_the_normal_results_of_its_panel(database, find
     assert "3.9" in first_part.value
     assert first_part.flag == flag
     assert order_name_of(item) == ORDER.name
+
+
+@pytest.mark.parametrize(
+    ("flag", "reference_range"),
+    [
+        ("N", {"high": {"value": 3.9}}),
+        ("N", {"high": {"value": 1.2, "unit": "g/L"}}),
+        ("N", {"high": {"value": 1.2}, "appliesTo": [{"text": "Children"}]}),
+        ("H", {"high": {"value": 1.2}}),
+    ],
+)
+def test_the_senders_flag_stays_unless_the_range_contradicts_it(flag, reference_range):
+    assert worst_flag(result(NOW, 3.9, flag, referenceRange=[reference_range])) == flag
 
 
 @pytest.mark.parametrize(("flag", "kinds"), [("H", ["result"]), ("N", [])])

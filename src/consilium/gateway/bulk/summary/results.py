@@ -123,6 +123,7 @@ def worst_flag(observation: Resource) -> str:
     """Return the most serious flag of a result, its components and the results that it contains.
 
     A value outside its reference range has `above-range` or `below-range`, unless its sender has judged it.
+    The flag N does not count as a judgement, because a sender may set it by default and the inbox would fold the value.
     """
     flags = []
     for result in (observation, *parts(observation.get("contained"))):
@@ -131,7 +132,8 @@ def worst_flag(observation: Resource) -> str:
                 _flag(concept)[0] or min(code(concept), default="") or concept_text(concept)
                 for concept in select(measurement, "interpretation")
             ]
-            if _DECISIVE_FLAGS.keys().isdisjoint(own_flags) and (derived_flag := _derived_flag(measurement)):
+            is_judged = any(flag in _DECISIVE_FLAGS and flag != "N" for flag in own_flags)
+            if not is_judged and (derived_flag := _derived_flag(measurement)):
                 own_flags.insert(0, f"{derived_flag.split()[0]}-range")
             # One normal component does not make the whole result normal.
             flags += [flag for flag in own_flags if measurement is observation or is_abnormal(flag)]
