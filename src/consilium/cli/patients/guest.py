@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -12,7 +13,7 @@ from rich.console import Group
 from rich.text import Text
 
 from consilium.appkit.cli import completion, options, qr
-from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.commands import Command, group
 from consilium.appkit.cli.inputs import identifier, time_from_now, wall_ms, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, table
@@ -32,6 +33,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.edited_files import read_edited
 
 LINE_CHARS_MAX: Final = 1_024
+_TOKEN_WITH_HYPHEN: Final = re.compile(r"-[A-Za-z0-9_-]{21}")
 
 app = group()
 
@@ -140,8 +142,17 @@ async def dismiss(session: Session, guest: GuestArgument) -> Answer:
     )
 
 
+class _OpenCommand(Command):
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Turn a bare token that begins with a hyphen into a link, so that the parser does not read it as an option."""
+        return super().parse_args(
+            ctx, [share_link.PAGE + word if _TOKEN_WITH_HYPHEN.fullmatch(word) else word for word in args]
+        )
+
+
 @app.command(
     "open",
+    cls=_OpenCommand,
     epilog=example("consilium guest open https://hospital.example/#/open/… --node demo/node-1 --out chart/"),
 )
 @reported

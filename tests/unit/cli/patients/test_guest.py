@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner
@@ -13,8 +14,10 @@ from consilium.appkit.cli import signing
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.cli.patients.guest import app
 from consilium.client import wallet as wallets
+from consilium.client.documents import share_link
 from consilium.client.operations.charts import guests
 from consilium.client.wallet import Cost
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, later
@@ -65,6 +68,20 @@ def test_a_malformed_link_is_rejected_before_a_node_is_contacted() -> None:
     asked = ("open", "https://hospital.example/#/open/abc", "--node", "http://x", "--out", "o", "--json")
     done = CliRunner().invoke(app, asked)
     assert json.loads(done.stdout)["error"]["code"] == "guest.bad_link"
+
+
+@pytest.mark.parametrize("separator", [(), ("--",)])
+@pytest.mark.parametrize("prefix", ["-h", "--", "-_", "ab"])
+def test_open_accepts_every_bare_token(
+    prefix: str, separator: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    token, open_link = prefix.ljust(22, "A"), AsyncMock(side_effect=Refused("guest.unknown"))
+    monkeypatch.setattr("consilium.cli.patients.guest._open_link", open_link)
+    arguments = ("open", "--node", "http://127.0.0.1:1", "--out", "chart", *separator, token)
+    result = CliRunner().invoke(app, arguments, input="123456\n", help_option_names=["-h", "--help"])
+    assert open_link.called, result.output
+    _, link, _ = open_link.call_args.args
+    assert share_link.token_of(share_link.secret_in(link)) == token
 
 
 def test_invite_rejects_too_long_a_period_and_an_unknown_category() -> None:
