@@ -83,7 +83,7 @@ def no_promise(height: int, generation: int = 0) -> Promise:
     return Promise(Votes(height, first_view(generation), False, None, None, None), [])
 
 
-# Nobody votes at height 0, so two entries of that height describe the log itself.
+# No validator votes at height 0, so two entries of that height describe the log itself.
 NEW_LOG: Final = no_promise(0)
 """The first entry of a node that has just joined its network. Only this entry lets a validator found the network."""
 STALE_LOG: Final = Promise(Votes(0, 0, True, None, None, None), [])

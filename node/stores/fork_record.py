@@ -1,6 +1,6 @@
 """Keep a node that has found a fork stopped until its operator has chosen a chain.
 
-The record lies beside the chain store, so it outlives `consilium node resync`. After the choice, it says from when
+The record is kept outside the chain store, so it outlives `consilium node resync`. After the choice, it says from when
 rival blocks count again, so that nobody can stop the node with the same blocks twice.
 """
 

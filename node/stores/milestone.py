@@ -1,7 +1,7 @@
 """Remember, outside the data folder, that the chain has started and that it has outgrown a sole validator.
 
 Suppose that a founder's operator puts back a copy of `data` from the time before other members joined. The copy's vote
-log looks intact, and its chain names nobody whom the node must ask. The milestone shows that the copy is old. It also
+log looks intact, and its chain names no other validator to query. The milestone shows that the copy is old. It also
 prevents a second founding if the folder has lost its genesis file together with its data.
 """
 

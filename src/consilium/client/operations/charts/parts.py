@@ -89,7 +89,7 @@ async def parts_to_erase(session: Session, patient: bytes, record_ids: Collectio
     chart = _Chart(session, patient, await records_of(session.rpc, patient, with_parts=True))
     owner_ids = chart.versions(record_ids)
     # A patient may still erase after her quota for reading is used up. A small file that stays remains in her chart,
-    # but nobody could find a large file's content again.
+    # but no client could find a large file's content again.
     chart.fails_without_quota = bool(chart.possibly_large(owner_ids))
     await chart.read(owner_ids)
     file_ids, doubtful_ids = await chart.attached_files(owner_ids)
