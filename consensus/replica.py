@@ -91,6 +91,8 @@ class Replica:
         self._censored: dict[bytes, int] = {}
         self._work_pending = False
         self._suspended = False
+        self.is_paused = False
+        """The host sets this to keep the replica from voting for a while. The replica still follows the chain."""
         self._effects: list[Effect] = []
         self._round = open_round(context, promise, self._own_key, 0, 0)
 
@@ -120,6 +122,7 @@ class Replica:
             and self._key.public in context.validators
             and self.height >= self._abstain_below
             and not self._suspended
+            and not self.is_paused
             and context.admits(self.height, context.generation)
             and (self._persisted_promise is None or self._persisted_promise.generation <= context.generation)
         )

@@ -47,6 +47,8 @@ class Dialer:
         self._outage_log = outage_log or OutageLog()
         self.duplicates = 0
         """The number of times that a peer rejected this node as already connected."""
+        self.refused_by: set[bytes] = set()
+        """The peers that ended the last dial after its TLS handshake, as they do if they do not know this node."""
         tracing = aiohttp.TraceConfig()
         tracing.on_request_redirect.append(_refuse_redirect)
         tracing.on_request_end.append(_note_upgrade)
@@ -75,6 +77,7 @@ class Dialer:
         """
         connection: Connection | None = None
         is_welcomed = False
+        self.refused_by.discard(peer_key)
         try:
             async with asyncio.timeout(self._policy.dial_timeout_s):
                 websocket = await self._connect(address, context)
@@ -94,6 +97,8 @@ class Dialer:
         except TimeoutError:
             self._outage_log.unreached(DIAL_FAILED, peer_key, address=str(address), error="timeout")
         except (OSError, aiohttp.ClientError) as error:
+            if not isinstance(error, aiohttp.ClientConnectorError):
+                self.refused_by.add(peer_key)
             self._outage_log.unreached(
                 DIAL_FAILED, peer_key, address=str(address), error=_failure_reason(error)
             )

@@ -62,6 +62,8 @@ class Host:
     """
     fault: Callable[[bytes, PeerFault], None]
     """Penalises a peer for a protocol violation."""
+    is_anonymous: Callable[[bytes], bool] = lambda key: False
+    """Whether anyone may hold this key, so that its holder must not learn this node's capabilities."""
 
 
 class _Admission:
@@ -69,7 +71,7 @@ class _Admission:
 
     def __init__(self) -> None:
         loop = asyncio.get_running_loop()
-        self.authorized: asyncio.Future[None] = loop.create_future()
+        self.authorized: asyncio.Future[bytes] = loop.create_future()
         self.socket: asyncio.Future[web.WebSocketResponse] = loop.create_future()
         self.finished = asyncio.Event()
         self.about = ""
@@ -202,7 +204,7 @@ class Listener:
             return None
         self._handshakes[key] += 1
         try:
-            admission.authorized.set_result(None)
+            admission.authorized.set_result(key)
             connection = Connection(await admission.socket, admission.about)
             try:
                 serve = await self._host.greet(key, connection)
@@ -224,7 +226,7 @@ class Listener:
         if admission is None or admission.socket.done():
             raise web.HTTPBadRequest
         try:
-            await admission.authorized
+            key = await admission.authorized
         except asyncio.CancelledError:
             if (task := asyncio.current_task()) is not None and task.cancelling():
                 raise
@@ -238,7 +240,7 @@ class Listener:
             decode_text=False,
         )
         admission.about = request.headers.get(ABOUT_HEADER, "")
-        if self._capabilities:
+        if self._capabilities and not self._host.is_anonymous(key):
             response.headers[ABOUT_HEADER] = self._capabilities
         try:
             await response.prepare(request)

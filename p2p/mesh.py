@@ -86,6 +86,8 @@ class Mesh:
         self.metrics = MeshMetrics()
         self._outage_log = OutageLog()
         self._invitees = InviteeGate()
+        self.couriers = InviteeGate()
+        """The gate for keys that are not secret. Like an invitee, their holder can only send one request."""
         self._chain_id = chain_id
         self._limits = check_limits(limits)
         self._handler = handler
@@ -108,7 +110,12 @@ class Mesh:
         """Start listening and dialling. Raises OSError if the address cannot be bound."""
         if self._main is not None:
             raise RuntimeError("the mesh was already started")
-        host = Host(authorize=self._admitted, greet=self._greet, fault=self.fault)
+        host = Host(
+            authorize=self._admitted,
+            greet=self._greet,
+            fault=self.fault,
+            is_anonymous=lambda key: key in self.couriers.keys,
+        )
         self._listener = Listener(self._listen, self._context, host, self.policy, self.metrics, self.about)
         self._dialer = Dialer(self._chain_id, self.policy, self.about, self._outage_log)
         started = asyncio.Event()
@@ -200,6 +207,15 @@ class Mesh:
         """Return the status of every other member, sorted by key."""
         now_s = asyncio.get_running_loop().time()
         return [self._peers[key].status(now_s) for key in sorted(self._peers)]
+
+    def refusing_peers(self) -> dict[bytes, Address]:
+        """Return the addresses of the peers that were reachable at the last dial, but refused this node."""
+        refused_by = () if self._dialer is None else self._dialer.refused_by
+        return {
+            key: peer.address
+            for key, peer in self._peers.items()
+            if key in refused_by and peer.address is not None and not peer.connected
+        }
 
     def about_peer(self, key: bytes) -> str:
         """Return the capability string that a peer advertised, or an empty string."""
@@ -363,9 +379,10 @@ class Mesh:
         hello = read_hello(raw)
         verdict = evaluate_hello(hello, self._chain_id)
         peer = self._peers.get(key)
-        if peer is None and key in self._invitees.keys:
+        gate = self.couriers if key in self.couriers.keys else self._invitees
+        if peer is None and key in gate.keys:
             await connection.send(welcome(self._chain_id, verdict))
-            return partial(self._invitees.receive, key, connection) if verdict is Verdict.ACCEPTED else None
+            return partial(gate.receive, key, connection) if verdict is Verdict.ACCEPTED else None
         if peer is None or not self._authorized(key):
             return None
         channel = peer.channels[hello.lane]
@@ -415,12 +432,12 @@ class Mesh:
         return peer is not None and not peer.score.banned_s(asyncio.get_running_loop().time())
 
     def _admitted(self, key: bytes) -> bool:
-        """Return whether this key may connect, as a member or an invitee."""
-        return key in self._invitees.keys or self._authorized(key)
+        """Return whether this key may connect, as a member, an invitee or a courier."""
+        return key in self._invitees.keys or key in self.couriers.keys or self._authorized(key)
 
     def _context(self) -> ssl.SSLContext:
         """Return the current TLS context for incoming connections."""
-        trusted_keys = {*self._members, *self._invitees.keys}
+        trusted_keys = {*self._members, *self._invitees.keys, *self.couriers.keys}
         if self._server_context is None or self._server_context[0] != trusted_keys:
             self._server_context = trusted_keys, self._credentials.server_context(trusted_keys)
         return self._server_context[1]

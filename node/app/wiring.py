@@ -39,6 +39,7 @@ from consilium.node.app.startup import (
 from consilium.node.app.supervision import Supervisor
 from consilium.node.app.tasks import Tasks
 from consilium.node.consensus.executor import Commit
+from consilium.node.consensus.handover import HandoverCourier
 from consilium.node.consensus.member_names import names_from_events
 from consilium.node.consensus.membership import (
     may_change_members,
@@ -166,6 +167,9 @@ class _Node:
         history = HistoryFile(self._config.data_dir / HISTORY_FILE)
         tasks["status history"] = partial(self._status.keep_history, history)
         tasks["chain milestone"] = partial(keep_milestone, self._config.folder, self._resources.executor)
+        tasks["handovers"] = HandoverCourier(
+            self._resources.executor, self._kernel.mesh, self._kernel.forks
+        ).run
         tasks["event loop monitor"] = partial(sample_loop_lag, self._metrics)
         if self._reloads is not None:
             tasks["configuration reload"] = partial(self._reloads.run, self._reload)

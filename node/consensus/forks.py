@@ -116,7 +116,7 @@ class ForkWatch:
                 if self._has_stopped_voting or (not is_catching_up and self._stop_voting_for(rival)):
                     common_height = min(self._common_heights.values(), default=0)
                     raise Forked(self.problem, min(common_height, rival.header.height - 1))
-            self.problem = ""
+            self.problem, self._replica.is_paused = "", False
 
     def _stop_voting_for(self, rival: RivalBlock) -> bool:
         """Stop voting if the rival block requires that. Return whether the node must stop."""
@@ -145,10 +145,8 @@ class ForkWatch:
 
     async def handle(self, peer: bytes, body: bytes) -> None:
         """Handle a `Kind.HEADER` message. Raises PeerFault or Refused if the peer is at fault."""
-        message = codec.decode(body, HeaderMessage, LIMITS[Kind.HEADER])
+        message = self._decode(body)
         height = message.header.height
-        if message.header.chain_id != self._executor.context.chain_id:
-            raise PeerFault("the header belongs to another network")
         if not 0 < height <= self._executor.store.tip.height:
             return
         response = await asyncio.to_thread(self._own_header, height, is_request=False)
@@ -182,12 +180,45 @@ class ForkWatch:
         self._rival_heights[peer] = min(header.height, self._rival_heights.get(peer, header.height))
         if is_new:
             _log.error("chain.rival", reason=self._alarm(peer))
-        if rival is not None and not self.problem and self._stop_voting_for(rival):
-            self.problem = (
-                f"this node is on a fork: its validators have also certified block {header.hash.hex()[:16]} of "
-                f"height {header.height}, which {self._name(peer)} has on another chain"
+        self._stop_if_required(
+            rival,
+            f"this node is on a fork: its validators have also certified block {header.hash.hex()[:16]} of "
+            f"height {header.height}, which {self._name(peer)} has on another chain",
+        )
+
+    async def check_handover(self, body: bytes) -> None:
+        """Stop a sole validator if an anonymous sender shows a block that it has signed and forgotten.
+
+        Raises PeerFault or Refused if the message is invalid.
+        """
+        message, context = self._decode(body), self._executor.context
+        header, tip = message.header, context.parent
+        # A node that is catching up lacks its own blocks too, but it does not vote.
+        is_signing_alone = context.validators.n == 1 and self._replica.can_vote and tip.height > 0
+        # A healthy node signs the child of its tip before it stores that block.
+        if not is_signing_alone or header.parent == tip.hash or message.certificate is None:
+            return
+        rival = await asyncio.to_thread(self._verify, header, message.certificate)
+        if header.height > tip.height or header != await asyncio.to_thread(
+            self._executor.store.header, header.height
+        ):
+            self._stop_if_required(
+                rival,
+                f"this node runs from an old copy of its folder: its key has signed block {header.hash.hex()[:16]} "
+                f'of height {header.height}, which its chain lacks; see "Old copy of a founder" in the runbook',
             )
+
+    def _stop_if_required(self, rival: RivalBlock | None, reason: str) -> None:
+        if rival is not None and not self.problem and self._stop_voting_for(rival):
+            # A replica that cannot vote yet is not suspended, and its restart check may end at any moment.
+            self.problem, self._replica.is_paused = reason, True
             self._proofs.put_nowait(rival)
+
+    def _decode(self, body: bytes) -> HeaderMessage:
+        message = codec.decode(body, HeaderMessage, LIMITS[Kind.HEADER])
+        if message.header.chain_id != self._executor.context.chain_id:
+            raise PeerFault("the header belongs to another network")
+        return message
 
     def _verify(self, header: Header, certificate: CommitCertificate) -> RivalBlock | None:
         """Verify a rival's certificate, or return None if this chain has never had its validator set."""

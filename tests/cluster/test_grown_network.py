@@ -148,6 +148,35 @@ async def test_no_copy_from_before_the_growth_keeps_a_second_chain(network, tmp_
 
 
 @pytest.mark.extended
+async def test_members_stop_a_founder_that_runs_from_an_old_image(network, tmp_path, reserved_port):
+    founder, image = network.folders["alder"], tmp_path / "image"
+    await enrol(founder, tmp_path / "early.wallet")
+    network.kill("alder")
+    shutil.copytree(founder, image)
+    network.start("alder")
+    await wait_healthy(founder)
+    await grow(network, tmp_path, reserved_port)
+    network.kill("alder")
+    shutil.rmtree(founder)
+    shutil.copytree(image, founder)
+    for _ in range(2):
+        network.start("alder")
+        assert await asyncio.to_thread(network.running["alder"].wait, WITHIN_S) == HALTED_STATUS
+        del network.running["alder"]
+    assert "Old copy of a founder" in await attempt("doctor", founder)
+    await wait_status(network.folders["birch"], lambda status: status["healthy"])
+
+    # The operator follows the runbook.
+    assert (await command("network", "lost-changes", founder))["blocks"] > 0
+    await command("node", "resync", founder, "--even-if-sound")
+    await command(
+        "node", "join", founder, "--genesis", founder / "genesis.json", tmp_path / "birch/card.json"
+    )
+    network.start("alder")
+    await require_rejoined(network)
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("loss", ["backup", "no backup", "no genesis"])
 async def test_a_network_of_one_continues_after_its_operator_recovers_it(network, tmp_path, loss):
     founder = network.folders["alder"]

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.p2p.dialer import SHUT_OUT
+from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT
 from consilium.p2p.frame import Lane
 from consilium.p2p.invitees import INVITEES_MAX, InviteeRequestFailed, visit
 from tests.unit.p2p.conftest import CHAIN, signing_key
@@ -66,3 +66,24 @@ async def test_the_number_of_invitees_is_limited(net: Any) -> None:
     host = await net.node(1)
     with pytest.raises(ValueError, match="at most 64"):
         host.mesh.expect([bytes([number]) * 32 for number in range(INVITEES_MAX + 1)], echo)
+
+
+async def test_a_courier_delivers_to_the_expected_key_and_learns_no_capabilities(net: Any) -> None:
+    host = await net.node(1, about="headers")
+    host.mesh.couriers.expect([VISITOR.public], echo)
+    with pytest.raises(InviteeRequestFailed, match=OTHER_NODE):
+        await visit(VISITOR, CHAIN, STRANGER.public, host.address, b"one")
+    assert await visit(VISITOR, CHAIN, host.key, host.address, b"one") == VISITOR.public[:2] + b"one"
+    assert (await net.rogue(40).dial(host, Lane.VOTES)).about == ""
+    assert (host.received, host.mesh.peers()) == ([], [])
+
+
+async def test_a_peer_counts_as_refusing_only_while_it_is_reachable(net: Any) -> None:
+    host, member = await net.node(1), await net.node(2)
+    addresses = {host.key: host.address}
+    member.mesh.set_members(addresses)
+    await net.eventually(lambda: member.mesh.refusing_peers() == addresses)
+    await host.mesh.stop()
+    failure_count = member.mesh.metrics.dial_failures
+    await net.eventually(lambda: member.mesh.metrics.dial_failures > failure_count + 4)
+    assert member.mesh.refusing_peers() == {}

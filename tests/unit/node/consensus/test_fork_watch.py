@@ -5,55 +5,14 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from consilium.consensus.generations import first_view
 from consilium.consensus.messages import Decided, encode_message
+from consilium.consensus.restart import NEVER
 from consilium.ledger import codec
 from consilium.ledger.errors import PeerFault, Refused
-from consilium.node.app.router import Router
-from consilium.node.consensus.forks import CAPABILITY, COMPARE_EVERY_S, STOP_DELAY_S, Forked, ForkWatch
-from consilium.node.peers.messages import HeaderMessage, Kind, Tip
-from consilium.node.peers.port import BulkLane
-from consilium.testkit.memory.chain import BLOCK_MS, START_MS, ChainHarness, HostedNode
-
-RIVAL_BLOCK_MS = BLOCK_MS + 1
-
-
-class WatchedNode(HostedNode):
-    """A node of a network of four, with a router and a fork watch. Validator 1 is called birch."""
-
-    def __init__(self, index, height, *, settled_ms=0, peer_capabilities=CAPABILITY):
-        super().__init__(ChainHarness(4), index)
-        self.watch = ForkWatch(
-            executor=self.executor,
-            replica=self.replica,
-            sender=self.outlet,
-            capabilities_of=lambda peer: peer_capabilities,
-            names=lambda: {self.harness.keys[1].public: "birch"},
-            settled_ms=settled_ms,
-        )
-        self.router = Router(
-            inbox=self.inbox,
-            driver=self.driver,
-            executor=self.executor,
-            mempool=self.mempool,
-            synchroniser=self.synchroniser,
-            peers=BulkLane(self.outlet),
-            forks=self.watch,
-        )
-        self.grow(height)
-
-    def grow(self, block_count, interval_ms=BLOCK_MS, generation=0):
-        for _ in range(block_count):
-            context = self.executor.context
-            block = self.harness.decide(context, time_ms=context.parent.time_ms + interval_ms).block
-            self.executor.commit(block, self.harness.certificate(block, first_view(generation)), [])
-
-    def tip_message(self):
-        store = self.executor.store
-        return HeaderMessage(store.header(self.height), store.certificate(self.height), False)
-
-    async def receive(self, peer, message):
-        await self.router.handle(peer.key.public, Kind.HEADER, codec.encode(message))
+from consilium.node.consensus.forks import COMPARE_EVERY_S, STOP_DELAY_S, Forked
+from consilium.node.peers.messages import Kind, Tip
+from consilium.testkit.memory.chain import BLOCK_MS, START_MS
+from tests.unit.node.consensus.fork_fixtures import RIVAL_BLOCK_MS, WatchedNode
 
 
 def rival_node(common_height, height):
@@ -177,3 +136,29 @@ async def test_a_node_that_catches_up_past_a_recovery_keeps_running():
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(observer.watch.run(), 60)
     assert observer.watch.problem == ""
+
+
+@pytest.mark.parametrize("is_rival_discarded", [False, True])
+async def test_a_restart_verdict_allows_no_vote_while_a_fork_is_proven(is_rival_discarded):
+    node, peer = WatchedNode(0, 2), rival_node(1, 2)
+    node.vote_from(NEVER)
+    await node.receive(peer, peer.tip_message())
+    node.vote_from(0)
+    assert not node.replica.can_vote
+    if is_rival_discarded:
+        node.grow(1, generation=7)
+        await require_only_alarm(node)
+    else:
+        with pytest.raises(Forked):
+            await node.watch.run()
+        assert not node.replica.can_vote
+
+
+@pytest.mark.parametrize("is_request", [False, True])
+async def test_unsolicited_headers_cause_at_most_one_response_each(is_request):
+    """The mesh's rate limit for a peer's messages therefore bounds the responses too."""
+    node, peer = WatchedNode(0, 3), WatchedNode(1, 2)
+    for _ in range(20):
+        await node.receive(peer, replace(peer.tip_message(), is_request=is_request))
+    expected_responses = [codec.encode(peer.tip_message())] * 20 if is_request else []
+    assert [body for *_, body in node.log] == expected_responses

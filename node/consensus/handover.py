@@ -1,0 +1,75 @@
+"""Show a sole validator that runs from an old copy of its folder that its network has grown.
+
+Such a node knows no members, so it refuses their keys. A member therefore connects with the *courier key*, which it
+derives from the chain id, and delivers the *handover*: the last block that the node certified alone. The courier key
+proves nothing. Only the node's own signature on the handover counts, and the node's response is empty.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+from consilium.ledger import codec
+from consilium.ledger.crypto import SigningKey, Tag
+from consilium.ledger.errors import PeerFault, Refused
+from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.forks import ForkWatch
+from consilium.node.peers.messages import HeaderMessage
+from consilium.p2p.invitees import InviteeRequestFailed, visit
+from consilium.p2p.mesh import Mesh
+from consilium.runtime.periodic import periodically
+from consilium.runtime.rate_limit import RateLimiter
+
+DELIVER_EVERY_S: Final = 5.0
+CHECKS_PER_S_MAX: Final = 10
+"""The number of delivered handovers that a node checks in a second, from all senders together."""
+
+_COURIER_TAG: Final = Tag("consilium/courier-key/1")
+
+
+class HandoverCourier:
+    """Delivers handovers to peers that refuse this node, and receives them while it is the sole validator."""
+
+    def __init__(self, executor: Executor, mesh: Mesh, forks: ForkWatch) -> None:
+        self._executor = executor
+        self._mesh = mesh
+        self._forks = forks
+        self._courier_key = SigningKey(_COURIER_TAG.digest(executor.context.chain_id))
+        self._limiter = RateLimiter(CHECKS_PER_S_MAX, 1_000)
+        self._handovers: dict[bytes, bytes] = {}
+        """The latest encoded handover of each former sole validator, up to `_searched_height`."""
+        self._searched_height = 0
+
+    async def run(self) -> None:
+        """Deliver and receive handovers until cancelled."""
+        await periodically(DELIVER_EVERY_S, self._run_round)
+
+    async def _run_round(self) -> None:
+        context = self._executor.context
+        is_sole_validator = list(context.validators.keys) == [self._mesh.key]
+        self._mesh.couriers.expect([self._courier_key.public] if is_sole_validator else [], self.receive)
+        for peer, address in self._mesh.refusing_peers().items():
+            await asyncio.to_thread(self._find_handovers)
+            if handover := self._handovers.get(peer):
+                with contextlib.suppress(InviteeRequestFailed):  # The mesh already logs the peer's absence.
+                    await visit(self._courier_key, context.chain_id, peer, address, handover)
+
+    async def receive(self, _courier_key: bytes, body: bytes) -> bytes:
+        """Check a delivered handover. Raises PeerFault or Refused if it is invalid or exceeds the rate limit."""
+        if self._limiter.take():
+            raise PeerFault("too many handovers have arrived")
+        await self._forks.check_handover(body)
+        return b""
+
+    def _find_handovers(self) -> None:
+        """Read the new changes of the validator set. Pruning keeps their certificates."""
+        store = self._executor.store
+        tip_height = store.tip.height
+        for height in store.set_changes(self._searched_height, tip_height + 1):
+            with contextlib.suppress(Refused):
+                header, certificate = store.header(height), store.certificate(height)
+                if certificate is not None and len(certificate.seals) == 1:
+                    self._handovers[header.primary] = codec.encode(HeaderMessage(header, certificate, False))
+        self._searched_height = tip_height
