@@ -18,10 +18,12 @@ from consilium.applications.vaccination import client as vaccination
 from consilium.client import is_erased
 from consilium.client.operations.charts import openings, own_records, patient_data
 from consilium.client.operations.consent import filing as filing_choices, followers
+from consilium.client.operations.network.history import events_of
 from consilium.client.patient_calls import PatientChannel
 from consilium.client.patient_requests import send
 from consilium.client.rpc import patient_requests as calls
 from consilium.client.rpc.disclosure_log import RetainedData, StaffRead
+from consilium.client.rpc.portal_client import PortalClient
 from consilium.client.session import new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
@@ -31,7 +33,7 @@ from consilium.database import open_database, staff_reads
 from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.studies import study_uid
-from tests.cluster.access_table import business, notices
+from tests.cluster.access_table import business, notices, opt_outs
 from tests.cluster.access_table.hospital import (
     ASTHMA,
     HIV_INFECTION,
@@ -153,6 +155,41 @@ ATTEMPTS |= {
     "Get a suggestion for a note's category": page_at("/staff/note-categories", {"text": "Sore throat"}),
     "Read the gateway's capabilities": page_at("/fhir/metadata"),
 }
+
+
+async def events_at_other_member(hospital, actor, subject_id):
+    """Return the events that the other institution's portal listener shows. Several rows share one request."""
+    session = actor.session
+
+    async def fetch():
+        async with PortalClient(
+            [hospital.other_portal_url], session.chain_id, session.wallet.signing, lambda: session.clock_ms
+        ) as portal:
+            return [row.event async for row in events_of(portal, None, subject_id)]
+
+    return await once(hospital, ("portal events", subject_id, actor.name), fetch)
+
+
+async def list_at_other_member(label, hospital, actor, patient):
+    events = await events_at_other_member(hospital, actor, patient.identity)
+    return any(event.kind == "records.anchored" and patient.records[label] in event.data for event in events)
+
+
+ATTEMPTS["List a general record at another member's portal listener"] = partial(
+    list_at_other_member, "asthma"
+)
+ATTEMPTS["List an HIV record at another member's portal listener"] = partial(list_at_other_member, "hiv")
+
+
+@attempt("Learn who her delegate is at another member's portal listener")
+async def find_delegate(hospital, actor, patient):
+    events = await events_at_other_member(hospital, actor, patient.identity)
+    return any(hospital.wallets["delegate"].identity in event.subjects for event in events)
+
+
+@attempt("List all events at another member's portal listener")
+async def list_all_events(hospital, actor, patient):
+    return await events_at_other_member(hospital, actor, None)
 
 
 async def file_prescriptions(hospital):
@@ -761,6 +798,35 @@ async def propose_recovery(hospital, actor, patient):
 
 ATTEMPTS["Erase a record at once"] = erasing("carried-out", "allergy", "to erase")
 ATTEMPTS["Request an erasure that can be contested"] = erasing("pending", "hiv", "asthma")
+
+
+@attempt("Record an opt-out for an account that the hospital does not manage")
+async def send_opt_out(hospital, actor, patient):
+    return accepted(await actor.http.post("/fhir/Consent", opt_outs.OPT_OUT | {"patient": subject(patient)}))
+
+
+@attempt("Record an opt-out for an account that the hospital manages")
+async def apply_opt_out(hospital, actor, patient):
+    await once(hospital, "managed wallets", partial(asyncio.to_thread, opt_outs.manage_wallets, hospital))
+    reply = await send_opt_out(hospital, actor, patient)
+    if reply.status == 202:
+        await LOCAL_POLL.poll(partial(opt_outs.has_opted_out, hospital, patient))
+    assert await opt_outs.has_opted_out(hospital, patient), (
+        "the gateway acknowledged an opt-out without effect"
+    )
+    return True
+
+
+@attempt("Read with one's own key after an opt-out")
+async def read_after_opt_out(hospital, actor, patient):
+    purpose = "TREAT" if actor.name in STAFF else "PATRQT"
+    return list(await sdk.charts.read_chart(actor.session, hospital.clients, purpose, patient.identity))
+
+
+@attempt("Read the hospital's own letter at the gateway after an opt-out")
+async def read_own_after_opt_out(hospital, actor, patient):
+    reply = accepted(await actor.http.get(f"/fhir/DocumentReference?patient={patient.id}"))
+    return patient.records["ordinary letter"].hex() in reply.text
 
 
 @attempt("Declare an emergency")

@@ -19,11 +19,14 @@ from consilium.applications.prescription import client as prescription
 from consilium.client.rpc.local_client import LocalClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.access.death import VETO_MS
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import HIV
 from consilium.gateway.patient_apps.guests import PASSCODE, approval_digest
+from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.studies import STOW_TYPE, generate_study, stow_body
 from tests.cluster.access_table.page import REPRESENTATIVES, STAFF, STATES
@@ -331,8 +334,16 @@ async def running_hospital():
     begins_ms = int(time.time() * 1000) - VETO_MS - 60_000
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
-        cluster = await enter(LocalCluster(2, decided={"recovery_wait_ms": 1}, begins_ms=begins_ms))
+        portal_port = stack.enter_context(reserve_port("127.0.0.1", 0))
+
+        def enable_listener(cluster):
+            change_config(cluster.nodes[1].path / CONFIG_FILE, {"rpc.portal_port": str(portal_port)}, {})
+
+        cluster = await enter(
+            LocalCluster(2, decided={"recovery_wait_ms": 1}, prepare=enable_listener, begins_ms=begins_ms)
+        )
         hospital = Hospital(cluster, [await enter(LocalClient(node.url())) for node in cluster.nodes])
+        hospital.other_portal_url = f"http://localhost:{portal_port}"
         await hospital.admit_everybody()
         for institution in (hospital.institution, hospital.other_institution):
             await cluster.wait_level()
