@@ -44,7 +44,7 @@ class Nature(enum.Enum):
     """A retry cannot help."""
 
 
-_NATURES: Final[dict[str, Nature]] = {
+NATURES: Final[dict[str, Nature]] = {
     "custodian.disabled": Nature.OUTAGE,
     "custodian.fork": Nature.OUTAGE,
     "database.denied": Nature.OUTAGE,
@@ -95,13 +95,23 @@ _NATURES: Final[dict[str, Nature]] = {
     "rpc.remote_error": Nature.LATER,
     "rpc.unknown_method": Nature.LATER,
     "vault.damaged": Nature.LATER,
+    "database.damaged": Nature.FINAL,
+    "database.earlier_files": Nature.FINAL,
+    "database.erased": Nature.FINAL,
+    "database.not_empty": Nature.FINAL,
+    "database.not_migrated": Nature.FINAL,
+    "database.unknown_store": Nature.FINAL,
+    "merge.conflict": Nature.FINAL,
+    "merge.no_reason": Nature.FINAL,
+    "merge.unknown": Nature.FINAL,
+    "vault.exposed": Nature.FINAL,
     **dict.fromkeys(PERMANENT_CODES, Nature.FINAL),
 }
 
 
 def nature_of(refusal: Refused) -> Nature:
     """Return whether an error will pass. An unknown code is final."""
-    return _NATURES.get(refusal.code, Nature.FINAL)
+    return NATURES.get(refusal.code, Nature.FINAL)
 
 
 def is_node_error(refusal: Refused) -> bool:
