@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from consilium.client.linking.blocks import Extent
 from consilium.client.linking.person import accounts_of, describe_unreached
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -23,10 +24,10 @@ from consilium.gateway.charts.assembly import ORIGIN
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.links import LINK_TYPE, active_links
+from consilium.gateway.charts.merged import for_whole_person, other_accounts
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.gate.token_limits import covers_patient, may_read, may_read_all, may_read_general
 from consilium.ledger.errors import Refused
 
@@ -179,26 +180,27 @@ class ChartSource:
         merged_accounts = await self._services.gate.merged_accounts(requester, patient)
 
         async def open_account(account: bytes) -> Sequence[bytes] | None:
-            if account != patient and not (
-                (may_read(requester, LINK_TYPE) or account in merged_accounts)
-                and covers_patient(requester, account)
-            ):
+            reader = (
+                requester if account == patient else await for_whole_person(self._services.gate, requester)
+            )
+            if account != patient and not covers_patient(reader, account):
                 return None
             try:
                 async with asyncio.timeout_at(deadline_s):
-                    charts.append(await self._open(requester, account))
+                    charts.append(await self._open(reader, account))
             except (Refused, TimeoutError):
                 if account == patient:
                     raise
                 return None
-            return charts[-1].linked
+            return [*charts[-1].linked, *await other_accounts(self._services.gate, requester, account)]
 
         person = await accounts_of(patient, open_account)
         if len(person.accounts) == 1:
             return charts[0]
+        visible_links = {account for chart in charts for account in chart.linked}
         gaps = [
             describe_unreached(account, "was not checked")
-            if may_read(requester, LINK_TYPE) or account in merged_accounts
+            if (may_read(requester, LINK_TYPE) and account in visible_links) or account in merged_accounts
             else _UNNAMED_ACCOUNT
             for account in person.unreached
         ]

@@ -117,7 +117,7 @@ class OpenCharts:
         self._polls: PollingDetector[_Key] = PollingDetector()
         self._reader.openings.on_progress = self.mark_outdated
         self.listeners: list[EvictionListener] = [self._reader.openings]
-        self.on_link: Callable[[VerifiedLink], None] = lambda link: None
+        self.on_link: Callable[[VerifiedLink], Awaitable[None]] | None = None
         """Receives each link to another account that is found in a chart."""
         self.is_receiving_events = True
         """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
@@ -266,7 +266,8 @@ class OpenCharts:
                         raise
                     continue  # A custodian saw the revocation first, so request a new decision.
                 for link in await active_links(session, read_chart.chart):
-                    self.on_link(link)
+                    if self.on_link is not None:
+                        await self.on_link(link)
                 parties = (patient, session.identity, institution, *read_chart.scope.grantors)
                 if all(earlier_counts[party] == self._eviction_counts[party] for party in parties):
                     has_news = key in self._outdated_keys

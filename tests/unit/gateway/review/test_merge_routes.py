@@ -9,6 +9,7 @@ import pytest
 from aiohttp.test_utils import TestServer
 
 from consilium.appkit import deaths
+from consilium.client.linking.blocks import Extent
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.contracts.access.consent import Provision
@@ -22,7 +23,6 @@ from consilium.gateway.bulk.wards.list_charts import open_readable_charts
 from consilium.gateway.charts import records as chart_records
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.rest.app import application
