@@ -177,7 +177,7 @@ class ChartSource:
         requester = replace(requester, automated=True)
         deadline_s = asyncio.get_running_loop().time() + OPEN_TIMEOUT_S
         charts: list[ReadableChart] = []
-        merged_accounts = await self._services.gate.merged_accounts(requester, patient)
+        merged_accounts = (await self._services.gate.person(patient, requester)).merged
 
         async def open_account(account: bytes) -> Sequence[bytes] | None:
             reader = (
@@ -268,7 +268,7 @@ class ChartSource:
         # Scopes and roles may hide the link, but the caller must still learn that the check is incomplete.
         links = await active_links(requester.session, details.chart if details else open_chart)
         linked_accounts = [link.other for link in links]
-        merged_only = frozenset(await gate.merged_accounts(requester, patient)).difference(linked_accounts)
+        merged_only = frozenset((await gate.person(patient, requester)).merged) - {patient, *linked_accounts}
         # The gate also knows the denials that the patient has signed in a linked account.
         has_all_sensitive = scope.has_all_sensitive and not await gate.limited_patients(requester, [patient])
         return ReadableChart(

@@ -136,7 +136,7 @@ def routes(
         other_reads = [] if chart_read is None else await open_others(request, reader, patient)
         own_chart = chart_read.chart if chart_read else OpenChart(patient, [], 0)
         # The portal still offers a linked account that lacks a consent, so that staff can ask for one.
-        merged_accounts = await gate.merged_accounts(requester, patient)
+        merged_accounts = (await gate.person(patient, requester)).merged
         linked_accounts = await readable_links(
             gate,
             requester,
