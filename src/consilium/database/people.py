@@ -20,6 +20,7 @@ from consilium.client.linking.person import ACCOUNTS_MAX, AccountGraph, Person
 from consilium.database import account_links, staff_merges
 from consilium.database.connection import Database, DatabaseTransaction
 from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
 
 if TYPE_CHECKING:
     from consilium.client.session import Session
@@ -87,13 +88,22 @@ class People:
                 raise
 
 
-def person_in(transaction: DatabaseTransaction, account: bytes) -> Person:
+def person_in(transaction: DatabaseTransaction, account: bytes, state: StateReader | None = None) -> Person:
     """Return a person inside a transaction. This blocks.
 
-    A transaction cannot wait for the ledger, so each link has the state that `People` last saw. Use the linked accounts
-    only to restrict something, and never to disclose data.
+    A node passes the ledger's `state`. Without it, each link has the status that `People` last saw, so use the linked
+    accounts only to restrict something, and never to disclose data.
     """
-    return graph_in(transaction, [account]).person(account)
+    graph = graph_in(transaction, [account])
+    return (graph if state is None else checked_graph(graph, state)).person(account)
+
+
+def checked_graph(graph: AccountGraph, state: StateReader) -> AccountGraph:
+    """Return a stored graph in which exactly those links are active that the ledger confirms."""
+    links = {link for own_links in graph.links.values() for link in own_links}
+    return AccountGraph(
+        graph.merged, graph.links, {link for link in links if document.is_active(state, link)}
+    )
 
 
 def graph_in(transaction: DatabaseTransaction, accounts: Collection[bytes]) -> AccountGraph:

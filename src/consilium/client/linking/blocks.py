@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from enum import IntEnum
 
+from consilium.client.certified_state import CertifiedState
+from consilium.client.linking.document import Link
 from consilium.client.linking.person import AccountGraph
+from consilium.client.session import Session
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
 from consilium.contracts.access.personal_denials import (
@@ -17,8 +20,10 @@ from consilium.contracts.access.personal_denials import (
     OVERRIDING_BASES,
     blocked_compartments,
     denials_naming,
+    has_personal_denials,
 )
 from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 
@@ -73,3 +78,23 @@ def blocked_extent(
         return extent
     question = Question(gather(state, reader, patient, time_ms), NO_CHART, False, purpose, time_ms)
     return Extent.NONE if decide(question).basis in OVERRIDING_BASES else extent
+
+
+async def require_unblocked(session: Session, purpose: str, patient: bytes, active_links: list[Link]) -> None:
+    """Raise Refused `links.blocked` if a linked account denies its general records to the session's person."""
+    if not active_links:
+        return
+    graph, reader = AccountGraph({}, {patient: active_links}, set(active_links)), session.identity
+    time_ms = max(session.clock_ms, await session.tip_ms())
+
+    def is_blocked(state: StateReader) -> bool:
+        return has_personal_denials(reader, state) and (
+            blocked_extent(reader, graph, reader, purpose, patient, time_ms, state) == Extent.ALL
+        )
+
+    try:
+        if await CertifiedState(session.rpc).judge(is_blocked):
+            raise Refused("links.blocked", patient.hex())
+    except Refused as refusal:
+        if refusal.code != "portal.unauthorised":  # A portal listener hides an account that is not shared.
+            raise

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -35,6 +35,18 @@ class Person:
     def linked(self) -> tuple[bytes, ...]:
         """The other accounts that belong to the person only through a link."""
         return tuple(account for account in self.accounts[1:] if account not in self.merged)
+
+    @property
+    def other_merged(self) -> tuple[bytes, ...]:
+        """The merged accounts, without the one from which the search started."""
+        return tuple(account for account in self.merged if account != self.accounts[0])
+
+    def limited_to(self, visible_accounts: Container[bytes]) -> Person:
+        """Return the person as a reader knows her who may see only some of her accounts."""
+        groups = (self.accounts, self.unreached, self.merged)
+        return Person(
+            *(tuple(account for account in group if account in visible_accounts) for group in groups)
+        )
 
 
 @dataclass(frozen=True, slots=True)

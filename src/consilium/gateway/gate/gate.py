@@ -259,17 +259,6 @@ class Gate:
             return set(accounts)
         return staff_merges.one_per_patient(accounts, await self._ledger.merged_patients(accounts))
 
-    async def merged_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
-        """Return the accounts that staff have merged with this one."""
-        patient = (await self.merged_patients(requester, [account])).get(account)
-        return [other for other in patient.accounts if other != account] if patient else []
-
-    async def joined_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
-        """Return the merged accounts that the token covers, and that do not hide themselves from the requester."""
-        accounts = covered_patients(requester, await self.merged_accounts(requester, account))
-        hidden_accounts = await self.hidden_patients(requester, accounts) if accounts else set()
-        return [other for other in accounts if other not in hidden_accounts]
-
     async def merged_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
         """Return the requester's limit for an account if another account's block withholds some of its records."""
         if self._ledger is None or is_foreign(account):
