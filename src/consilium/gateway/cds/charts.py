@@ -200,9 +200,10 @@ class ChartSource:
         visible_links = {account for chart in charts for account in chart.linked}
         gaps = [
             describe_unreached(account, "was not checked")
-            if (may_read(requester, LINK_TYPE) and account in visible_links) or account in merged_accounts
+            if may_read(requester, LINK_TYPE) or account in merged_accounts
             else _UNNAMED_ACCOUNT
             for account in person.unreached
+            if account in visible_links  # A link that only another reader has opened stays private.
         ]
         chart = await asyncio.to_thread(_combined, charts, gaps)
         if not any(account_chart.merged_only for account_chart in charts):
