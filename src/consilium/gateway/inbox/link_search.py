@@ -7,7 +7,7 @@ finds later links among the new records that it reads for him anyway. The functi
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
 import sqlalchemy as sa
@@ -38,7 +38,7 @@ def queue(transaction: DatabaseTransaction, account: bytes, now_ms: int, due_ms:
     inbox.queue_check(transaction, inbox.Check(account, CHECK_NAME, now_ms), due_ms)
 
 
-def queue_backlog(database: Database, now_ms: int) -> None:
+def queue_backlog(database: Database, clock_ms: Callable[[], int]) -> None:
     """Queue a search of each followed account that has had none, and has no check waiting."""
     for store in (account_links, following, inbox):
         database.prepare(store.SCHEMA)
@@ -60,6 +60,7 @@ def queue_backlog(database: Database, now_ms: int) -> None:
             if row.has_plan
         )
     if accounts:
+        now_ms = clock_ms()
         with database.write() as transaction:
             for position, account in enumerate(sorted(accounts)):
                 queue(transaction, account, now_ms, now_ms + position * BACKLOG_INTERVAL_MS)

@@ -125,7 +125,7 @@ class NoticeReader:
         self._charts = charts
         self._trail = trail
         self._orderer_wait_ms = min(escalation_ms, ORDERER_WAIT_MS_MAX)
-        link_search.queue_backlog(database, institution.clock_ms)
+        link_search.queue_backlog(database, lambda: institution.clock_ms)
 
     async def situation(self, patient: bytes, checks: Sequence[Check]) -> Situation:
         """Look up a patient's followers, items and records, after searching a newly followed account for links."""
