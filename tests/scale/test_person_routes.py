@@ -28,7 +28,7 @@ MERGED_ONLY = {
         /apps/devices/patients/{patient}/trends /apps/messages/threads/search /apps/visit/appointments
         /staff/desk/visit/appointments /fhir/Patient/{patient}/$health-cards-issue
         /apps/vaccination/patients/{patient}/cards /apps/vaccination/patients/{patient}/cards/file
-        /apps/vaccination/patients/{patient}/doses
+        /apps/vaccination/patients/{patient}/doses /apps/prescription/refills
     """,
 }
 ONE_ACCOUNT = {
