@@ -95,7 +95,6 @@ class WantedRecords:
     named_compartments: Collection[bytes]
     fallback_compartments: Sequence[bytes]
     permitted_compartments: frozenset[bytes] = frozenset()
-    grantors: frozenset[bytes] = frozenset()
 
 
 class Opening:
@@ -114,7 +113,6 @@ class Opening:
         on_progress: Callable[[bytes], None],
     ) -> None:
         self.parties: Final = (patient, requester.session.identity, institution)
-        self.grantors: set[bytes] = set()
         self.is_attended = False
         self._requester = requester
         self._patient = patient
@@ -450,7 +448,6 @@ class Openings:
         opening = self._openings[key] = earlier_opening or Opening(
             requester, patient, institution, self._custodians, self._clock_ms(), self.on_progress
         )
-        opening.grantors.update(wanted.grantors)
         try:
             return await _read_with_listings(opening, requester, wanted)
         finally:
@@ -473,8 +470,8 @@ class Openings:
         self._close(lambda opening: opening.until_ms <= now_ms)
 
     def close_of(self, ledger_id: bytes, *, erased: bool) -> None:
-        """Discard the openings of a patient, reader, institution or grantor."""
-        self._close(lambda opening: ledger_id in opening.parties or ledger_id in opening.grantors)
+        """Discard the openings of a patient, reader or institution."""
+        self._close(lambda opening: ledger_id in opening.parties)
 
     def close_others(self) -> None:
         """Discard all openings."""
