@@ -12,6 +12,7 @@ import pytest
 from tests.cluster.smart_login import log_in
 from tests.installed.inputs import generated_deliveries, public_deliveries
 from tests.installed.installation import PASSPHRASE, Terminal, install_wheel
+from tests.support.opt_out import OPT_OUT
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
@@ -20,15 +21,6 @@ NODES = HOSPITAL, CLINIC, _, ISSUER = [f"network/node-{index}" for index in rang
 STRICT_MODE = ("node.strict=true", "gateway.deny_unassigned=true", "node.time_zone=Europe/Berlin")
 TEST_LABORATORY = '\n[[intake.hl7_senders]]\napplication = "SomeSystem"\nprocessing_id = "T"\n'
 """The public laboratory result is marked as a test message."""
-TERMINOLOGY = "http://terminology.hl7.org/CodeSystem"
-OPT_OUT = {
-    "resourceType": "Consent",
-    "status": "active",
-    "scope": {"coding": [{"system": f"{TERMINOLOGY}/consentscope", "code": "patient-privacy"}]},
-    "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-    "policyRule": {"coding": [{"system": f"{TERMINOLOGY}/v3-ActCode", "code": "OPTOUT"}]},
-    "provision": {"type": "deny"},
-}
 VISIBLE_WITHIN_S = 120
 POLL_S = 0.3
 

@@ -44,6 +44,7 @@ from tests.cluster.access_table.hospital import (
 )
 from tests.cluster.access_table.page import STAFF
 from tests.cluster.application_gateway import LOCAL_POLL
+from tests.support.opt_out import OPT_OUT
 from tests.unit.formats.decision_support.examples import concept, order
 
 ATTEMPTS = {}
@@ -802,7 +803,7 @@ ATTEMPTS["Request an erasure that can be contested"] = erasing("pending", "hiv",
 
 @attempt("Record an opt-out for an account that the hospital does not manage")
 async def send_opt_out(hospital, actor, patient):
-    return accepted(await actor.http.post("/fhir/Consent", opt_outs.OPT_OUT | {"patient": subject(patient)}))
+    return accepted(await actor.http.post("/fhir/Consent", OPT_OUT | {"patient": subject(patient)}))
 
 
 @attempt("Record an opt-out for an account that the hospital manages")

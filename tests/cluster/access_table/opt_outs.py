@@ -1,19 +1,9 @@
-"""The opt-out that an EHR sends, and the managed wallets that sign it."""
+"""Provide the managed wallets that sign an opt-out, and find the opt-out on the ledger."""
 
 from consilium.client.operations.network.history import consents_of
 from consilium.contracts.access.consent import DENY
 from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets, StoredWallet
-
-TERMINOLOGY = "http://terminology.hl7.org/CodeSystem"
-OPT_OUT = {
-    "resourceType": "Consent",
-    "status": "active",
-    "scope": {"coding": [{"system": f"{TERMINOLOGY}/consentscope", "code": "patient-privacy"}]},
-    "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-    "policyRule": {"coding": [{"system": f"{TERMINOLOGY}/v3-ActCode", "code": "OPTOUT"}]},
-    "provision": {"type": "deny"},
-}
 
 
 def manage_wallets(hospital):
