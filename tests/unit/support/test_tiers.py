@@ -156,6 +156,7 @@ def test_each_extended_test_is_in_exactly_one_part(sample, tmp_path) -> None:
         "tests/cluster/test_demo.py",
         "tests/cluster/test_week.py",
         "tests/new_folder/test_b.py",
+        "tests/safety/test_crashes.py",
     ]
     for path in paths:
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
