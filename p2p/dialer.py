@@ -48,7 +48,7 @@ class Dialer:
         self.duplicates = 0
         """The number of times that a peer rejected this node as already connected."""
         self.refused_by: set[bytes] = set()
-        """The peers that ended the last dial after its TLS handshake, as they do if they do not know this node."""
+        """The peers that showed another key at the last dial, or hung up as if they did not know this node."""
         tracing = aiohttp.TraceConfig()
         tracing.on_request_redirect.append(_refuse_redirect)
         tracing.on_request_end.append(_note_upgrade)
@@ -97,7 +97,7 @@ class Dialer:
         except TimeoutError:
             self._outage_log.unreached(DIAL_FAILED, peer_key, address=str(address), error="timeout")
         except (OSError, aiohttp.ClientError) as error:
-            if not isinstance(error, aiohttp.ClientConnectorError):
+            if not isinstance(error, aiohttp.ClientConnectorError) or _failure_reason(error) == OTHER_NODE:
                 self.refused_by.add(peer_key)
             self._outage_log.unreached(
                 DIAL_FAILED, peer_key, address=str(address), error=_failure_reason(error)

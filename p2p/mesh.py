@@ -209,7 +209,7 @@ class Mesh:
         return [self._peers[key].status(now_s) for key in sorted(self._peers)]
 
     def refusing_peers(self) -> dict[bytes, Address]:
-        """Return the addresses of the peers that were reachable at the last dial, but refused this node."""
+        """Return the addresses of the peers that refused this node at the last dial, or showed another key."""
         refused_by = () if self._dialer is None else self._dialer.refused_by
         return {
             key: peer.address

@@ -85,6 +85,15 @@ groups:
           remedy: "`consilium doctor DIR` names it, and says what to do."
           page: docs/guides/operators/running.md#rotate-keys-and-certificates
 
+      - alert: ConsiliumTwoChains
+        expr: consilium_fork_warning == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} knows of a second chain, and the writes on one of the two will be lost"
+          remedy: "Run `consilium doctor DIR`, and agree with the other operators on which chain continues."
+          page: docs/guides/operators/runbook.md#two-chains
+
       - alert: ConsiliumRecoveryNeeded
         expr: consilium_recovery_needed == 1
         for: 2m

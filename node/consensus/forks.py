@@ -35,6 +35,8 @@ STOP_DELAY_S: Final = 3.0
 """How long a node stays connected after it has stopped voting, so that both sides find their last common block."""
 RECOVERY_DELAY_S: Final = 10.0
 """The same delay for a rival of a later generation, so that the certificate of the missed recovery can arrive."""
+HANDOVER_ALARM_S: Final = 300.0
+"""How long the alarm for a discarded handover lasts after its last delivery."""
 
 _log = structlog.get_logger("consilium.node")
 
@@ -85,6 +87,8 @@ class ForkWatch:
         """The lowest height at which each peer has shown another block, until it returns to this chain."""
         self._proofs: asyncio.Queue[RivalBlock] = asyncio.Queue(maxsize=1)
         self._has_stopped_voting = False
+        self._handover_alarm = ""
+        self._handover_alarm_timer: asyncio.TimerHandle | None = None
         self.peer_heights: dict[bytes, int] = {}
         """The height that each peer announced last."""
         self.problem = ""
@@ -92,14 +96,19 @@ class ForkWatch:
 
     def status(self) -> dict[str, Any]:
         """Return the `forks` section of `NodeApi.status`."""
+        alarms = [*(self._alarm(peer) for peer in sorted(self._rival_heights)), self._handover_alarm]
         return {
             "rivals": [
                 {"name": self._name(peer), "height": height}
                 for peer, height in sorted(self._rival_heights.items())
             ],
             "problem": self.problem,
-            "warning": "; ".join(self._alarm(peer) for peer in sorted(self._rival_heights)),
+            "warning": "; ".join(filter(None, alarms)),
         }
+
+    def is_rival(self, peer: bytes) -> bool:
+        """Return whether a peer has shown a block of another chain, and has not returned to this one."""
+        return peer in self._rival_heights
 
     async def run(self) -> None:
         """Wait for the proof of a fork, and raise Forked."""
@@ -199,6 +208,9 @@ class ForkWatch:
         if not is_signing_alone or header.parent == tip.hash or message.certificate is None:
             return
         rival = await asyncio.to_thread(self._verify, header, message.certificate)
+        # The next validators may be ahead of this node, so only its own signature proves that it has forgotten a block.
+        if rival is None or context.validators.keys[0] not in rival.signers:
+            return
         if header.height > tip.height or header != await asyncio.to_thread(
             self._executor.store.header, header.height
         ):
@@ -207,6 +219,25 @@ class ForkWatch:
                 f"this node runs from an old copy of its folder: its key has signed block {header.hash.hex()[:16]} "
                 f'of height {header.height}, which its chain lacks; see "Old copy of a founder" in the runbook',
             )
+            if not self.problem:
+                self._raise_handover_alarm(header.height)
+
+    def _raise_handover_alarm(self, height: int) -> None:
+        alarm = (
+            f"another node has shown block {height}, which this node has signed but its chain lacks: "
+            'members may still run that chain, so see "Two chains" in the runbook'
+        )
+        if not self._handover_alarm:
+            _log.error("chain.rival", reason=alarm)
+        if self._handover_alarm_timer is not None:
+            self._handover_alarm_timer.cancel()
+        self._handover_alarm = alarm
+        self._handover_alarm_timer = asyncio.get_running_loop().call_later(
+            HANDOVER_ALARM_S, self._end_handover_alarm
+        )
+
+    def _end_handover_alarm(self) -> None:
+        self._handover_alarm = ""
 
     def _stop_if_required(self, rival: RivalBlock | None, reason: str) -> None:
         if rival is not None and not self.problem and self._stop_voting_for(rival):

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 from typing import Final
 
+from consilium.contracts.network.ballot import newest_key
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag
 from consilium.ledger.errors import PeerFault, Refused
@@ -25,12 +26,14 @@ from consilium.runtime.rate_limit import RateLimiter
 DELIVER_EVERY_S: Final = 5.0
 CHECKS_PER_S_MAX: Final = 10
 """The number of delivered handovers that a node checks in a second, from all senders together."""
+KEYS_PER_PEER_MAX: Final = 8
+"""The number of a peer's latest keys for which a node delivers a handover in one round."""
 
 _COURIER_TAG: Final = Tag("consilium/courier-key/1")
 
 
 class HandoverCourier:
-    """Delivers handovers to peers that refuse this node, and receives them while it is the sole validator."""
+    """Delivers handovers to refusing or rival peers, and receives them while this node is the sole validator."""
 
     def __init__(self, executor: Executor, mesh: Mesh, forks: ForkWatch) -> None:
         self._executor = executor
@@ -50,11 +53,16 @@ class HandoverCourier:
         context = self._executor.context
         is_sole_validator = list(context.validators.keys) == [self._mesh.key]
         self._mesh.couriers.expect([self._courier_key.public] if is_sole_validator else [], self.receive)
-        for peer, address in self._mesh.refusing_peers().items():
-            await asyncio.to_thread(self._find_handovers)
-            if handover := self._handovers.get(peer):
+        # A connected rival needs the handover too, because pruning may have deleted every other proof.
+        rival_addresses = {
+            peer.key: peer.address
+            for peer in self._mesh.peers()
+            if peer.connected and peer.address is not None and self._forks.is_rival(peer.key)
+        }
+        for peer, address in (self._mesh.refusing_peers() | rival_addresses).items():
+            for signer, handover in await asyncio.to_thread(self._handovers_for, peer):
                 with contextlib.suppress(InviteeRequestFailed):  # The mesh already logs the peer's absence.
-                    await visit(self._courier_key, context.chain_id, peer, address, handover)
+                    await visit(self._courier_key, context.chain_id, signer, address, handover)
 
     async def receive(self, _courier_key: bytes, body: bytes) -> bytes:
         """Check a delivered handover. Raises PeerFault or Refused if it is invalid or exceeds the rate limit."""
@@ -62,6 +70,16 @@ class HandoverCourier:
             raise PeerFault("too many handovers have arrived")
         await self._forks.check_handover(body)
         return b""
+
+    def _handovers_for(self, peer: bytes) -> list[tuple[bytes, bytes]]:
+        """Return a peer's handovers with their signing keys. An old copy may still use a key that was replaced."""
+        self._find_handovers()
+        state = self._executor.store.state
+        return [
+            (signer, handover)
+            for signer, handover in self._handovers.items()
+            if peer in (signer, newest_key(state, signer))
+        ][-KEYS_PER_PEER_MAX:]
 
     def _find_handovers(self) -> None:
         """Read the new changes of the validator set. Pruning keeps their certificates."""

@@ -52,6 +52,7 @@ SERIES: Final[dict[str, str]] = {
     "consilium_block_time_ahead_seconds": "How far the newest block's time is ahead of the clock. More than a few "
     "seconds means that most validators' clocks ran fast.",
     "consilium_member_licences_lapsed": "Members that had a licence and no longer have a valid one.",
+    "consilium_fork_warning": "1 while this node knows of a second chain. Either chain may be the wrong one.",
     "consilium_recovery_needed": "1 if the chain has halted because validators lost their vote logs.",
     "consilium_recovery_unconfirmed": "1 while the custodian releases nothing because a recovery may have lost blocks.",
     "consilium_clock_ahead_seconds": "How far this host's clock is ahead of most validators' (negative if "

@@ -12,6 +12,7 @@ from consilium.node.metrics.descriptions import describe
 
 _GAUGES: Final[Mapping[str, tuple[str, Callable[[Any], float]]]] = {
     "consilium_block_time_ahead_seconds": ("block_time", lambda section: section["ahead_ms"] / 1000),
+    "consilium_fork_warning": ("forks", lambda section: int(bool(section["warning"]))),
     "consilium_member_licences_lapsed": ("licences", lambda section: len(section["lapsed"])),
     "consilium_recovery_needed": ("recovery", lambda section: int(section["halted"])),
     "consilium_recovery_unconfirmed": ("recovery", lambda section: int(bool(section["warning"]))),

@@ -43,8 +43,8 @@ PRUNES: Final = "prunes"
 
 PROBLEMS: Final = ("error", "problem", "certificate", "warning")
 """The section keys that report a problem if they are set."""
-WARNING_SECTIONS: Final = ("forks", "recovery", "block_time", "backup", "licences", "applications")
-"""The sections whose `warning` a healthy node shows in its summary, most urgent first."""
+WARNING_SECTIONS: Final = ("recovery", "block_time", "backup", "licences", "applications")
+"""The sections whose `warning` a healthy node shows in its summary after that of `forks`, most urgent first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +200,8 @@ class NodeStatus:
         other_warning = (
             str(validator_status["reason"]) or "; ".join(filter(None, warnings)) or section("ending")["note"]
         )
-        return True, section("storage").get("warning", "") or other_warning
+        shown_warnings = section("forks").get("warning"), section("storage").get("warning") or other_warning
+        return True, "; ".join(filter(None, shown_warnings))
 
     def _clocks_apart(self) -> str:
         """Return a hint about clock skew, which can prevent agreement on a block."""

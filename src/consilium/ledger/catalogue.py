@@ -441,6 +441,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "lost-changes DIR` and `consilium node resync DIR`. If it is yours, run `consilium node resync DIR "
             '--keep-chain`. The runbook has the steps under "Two chains".',
         ),
+        "chain.rival": _entry(
+            "The node knows of a second chain, but has no proof that it must stop. It still accepts writes, "
+            "which will be lost if the operators choose the other chain.",
+            'Agree with the other operators on which chain continues, and follow "Two chains" in the runbook.',
+        ),
         "chain.few_archives": _entry(
             "Fewer than two nodes keep all blocks. If the last copy is lost, no auditor can replay the chain, and no "
             "new member can fetch its history.",

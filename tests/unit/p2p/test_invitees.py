@@ -78,9 +78,10 @@ async def test_a_courier_delivers_to_the_expected_key_and_learns_no_capabilities
     assert (host.received, host.mesh.peers()) == ([], [])
 
 
-async def test_a_peer_counts_as_refusing_only_while_it_is_reachable(net: Any) -> None:
+@pytest.mark.parametrize("has_expected_key", [True, False])
+async def test_a_peer_counts_as_refusing_only_while_it_is_reachable(net: Any, has_expected_key: bool) -> None:
     host, member = await net.node(1), await net.node(2)
-    addresses = {host.key: host.address}
+    addresses = {host.key if has_expected_key else STRANGER.public: host.address}
     member.mesh.set_members(addresses)
     await net.eventually(lambda: member.mesh.refusing_peers() == addresses)
     await host.mesh.stop()

@@ -20,6 +20,13 @@ ARCHIVES_MIN: Final = 2
 
 
 @check(after=(configuration, secrets))
+def forks(node: ExaminedNode) -> Iterator[Finding]:
+    """The node knows of no second chain."""
+    if warning := (node.status or {}).get("forks", {}).get("warning"):
+        yield Finding("chain.rival", warning)
+
+
+@check(after=(configuration, secrets))
 def recovery(node: ExaminedNode) -> Iterator[Finding]:
     """The chain needs no recovery, no recovery awaits confirmation, and no lost erasure awaits restoration."""
     recovery_status = (node.status or {}).get("recovery", {})

@@ -22,7 +22,7 @@ class WatchedNode(HostedNode):
             replica=self.replica,
             sender=self.outlet,
             capabilities_of=lambda peer: peer_capabilities,
-            names=lambda: {self.harness.keys[1].public: "birch"},
+            names=lambda: {key.public: "birch" for key in self.harness.keys[1:2]},
             settled_ms=settled_ms,
         )
         self.router = Router(

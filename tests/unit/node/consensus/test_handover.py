@@ -7,14 +7,23 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.consensus.restart import NEVER
+from consilium.contracts.network.key_switch import replacement_digest
+from consilium.contracts.network.replacement import ReplaceKey
+from consilium.contracts.registry import operation
 from consilium.ledger import codec
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault, Refused
-from consilium.node.consensus.forks import Forked
+from consilium.node.consensus import handover
+from consilium.node.consensus.forks import HANDOVER_ALARM_S, Forked
 from consilium.node.consensus.handover import CHECKS_PER_S_MAX, HandoverCourier
 from consilium.node.peers.messages import LIMITS, Kind
 from consilium.p2p.invitees import InviteeGate
+from consilium.p2p.policy import Address
 from consilium.testkit.memory.chain import BLOCK_MS, START_MS
 from tests.unit.node.consensus.fork_fixtures import RIVAL_BLOCK_MS, WatchedNode
+
+NEW_KEY = SigningKey(bytes(range(32)))
+ADDRESS = Address("127.0.0.1", 1)
 
 
 def founder(height, **options):
@@ -61,11 +70,17 @@ async def test_a_lagging_validator_of_a_larger_network_keeps_running():
     require_undisturbed(node)
 
 
-async def test_a_block_that_the_operator_has_discarded_changes_nothing():
+async def test_a_block_that_the_operator_has_discarded_raises_an_alarm_while_it_keeps_arriving():
     recovered_node, settled_node = founder(2), founder(2, settled_ms=START_MS + 10 * BLOCK_MS)
     recovered_node.grow(1, generation=7)
     for node in (recovered_node, settled_node):
-        await deliver(node, founder(5).tip_message())
+        for _ in range(2):
+            await deliver(node, founder(5).tip_message())
+            await asyncio.sleep(HANDOVER_ALARM_S - 1)
+            assert node.replica.can_vote
+            assert node.watch.problem == ""
+            assert "Two chains" in node.watch.status()["warning"]
+        await asyncio.sleep(2)
         require_undisturbed(node)
 
 
@@ -95,7 +110,63 @@ async def test_checks_are_rate_limited():
 @pytest.mark.parametrize(("index", "validator_count", "key_count"), [(0, 1, 1), (None, 1, 0), (0, 4, 0)])
 async def test_only_a_sole_validator_accepts_the_courier_key(index, validator_count, key_count):
     node = WatchedNode(index, 1, validator_count=validator_count)
-    mesh = SimpleNamespace(key=node.key.public, couriers=InviteeGate(), refusing_peers=dict)
+    mesh = SimpleNamespace(key=node.key.public, couriers=InviteeGate(), refusing_peers=dict, peers=list)
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(HandoverCourier(node.executor, mesh, node.watch).run(), 1)
     assert len(mesh.couriers.keys) == key_count
+
+
+def replace_key(node):
+    """Commit the replacement of the founder's key. The old key still has to sign one more block."""
+    harness = node.harness
+    wallet, old_key = harness.wallets[0], harness.keys[0]
+    digest = replacement_digest(
+        chain_id=harness.chain_id, institution=wallet.identity, old=old_key.public, new=NEW_KEY.public
+    )
+    body = ReplaceKey(old_key.public, NEW_KEY.public, old_key.sign(digest), NEW_KEY.sign(digest))
+    harness.act(node.executor, wallet, operation("governance.replace_key", body), certify=False)
+
+
+def member_after_key_replacement():
+    member = WatchedNode(None, 2, validator_count=1)
+    replace_key(member)
+    member.grow(1)
+    assert list(member.executor.context.validators.keys) == [NEW_KEY.public]
+    member.harness.keys = [NEW_KEY]
+    member.grow(1)
+    return member
+
+
+async def test_the_first_block_of_its_successor_does_not_stop_a_sole_validator(monkeypatch):
+    node = founder(2)
+    replace_key(node)
+
+    async def commit_during_verification(function, *arguments):
+        node.grow(1)
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", commit_during_verification)
+    await deliver(node, member_after_key_replacement().tip_message())
+    require_undisturbed(node)
+
+
+@pytest.mark.parametrize("symptom", ["replaced key", "pruned certificate", "none"])
+async def test_a_member_delivers_the_handover_only_to_a_suspect_peer(symptom, monkeypatch):
+    member, old_image = member_after_key_replacement(), founder(1)
+    old_image.grow(1, RIVAL_BLOCK_MS)
+    if symptom == "pruned certificate":
+        await member.receive(old_image, replace(old_image.tip_message(), certificate=None))
+    mesh = SimpleNamespace(
+        key=member.key.public,
+        couriers=InviteeGate(),
+        refusing_peers=lambda: {NEW_KEY.public: ADDRESS} if symptom == "replaced key" else {},
+        peers=lambda: [SimpleNamespace(key=old_image.key.public, address=ADDRESS, connected=True)],
+    )
+
+    async def visit(courier_key, chain_id, host_key, address, body):
+        assert (host_key, address) == (old_image.key.public, ADDRESS)
+        await old_image.watch.check_handover(body)
+
+    monkeypatch.setattr(handover, "visit", visit)
+    await HandoverCourier(member.executor, mesh, member.watch)._run_round()
+    assert old_image.replica.can_vote == (symptom == "none")
