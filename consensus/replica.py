@@ -127,6 +127,10 @@ class Replica:
             and (self._persisted_promise is None or self._persisted_promise.generation <= context.generation)
         )
 
+    def votes_with(self, public_key: bytes) -> bool:
+        """Return whether this replica can vote, and does so with this key."""
+        return self.can_vote and public_key == self._own_key
+
     @property
     def sealed_height(self) -> int:
         """The height above which this replica has sent no commit vote, according to its vote log."""

@@ -26,6 +26,7 @@ from consilium.node.consensus.membership import KEY_PREFIX_CHARS
 from consilium.node.consensus.ports import MeshSender
 from consilium.node.peers.messages import LIMITS, HeaderMessage, Kind, Tip
 from consilium.p2p.frame import Lane
+from consilium.runtime.clock import wall_ms
 
 CAPABILITY: Final = "headers"
 """A node advertises this if it understands `Kind.HEADER`."""
@@ -35,8 +36,10 @@ STOP_DELAY_S: Final = 3.0
 """How long a node stays connected after it has stopped voting, so that both sides find their last common block."""
 RECOVERY_DELAY_S: Final = 10.0
 """The same delay for a rival of a later generation, so that the certificate of the missed recovery can arrive."""
+CLOCK_MARGIN_MS: Final = 60_000
+"""A node has caught up once its tip is this much newer than the arrival of a proof. This allows for clock skew."""
 HANDOVER_ALARM_S: Final = 300.0
-"""How long the alarm for a discarded handover lasts after its last delivery."""
+"""How long the alarm for a discarded or superseded handover lasts after its last delivery."""
 
 _log = structlog.get_logger("consilium.node")
 
@@ -115,11 +118,13 @@ class ForkWatch:
         while True:
             rival = await self._proofs.get()
             is_later = rival.generation > self._executor.context.generation
+            caught_up_ms = wall_ms() + CLOCK_MARGIN_MS
             # A node that is catching up may yet learn that the rival's signers have been superseded.
             while self._stop_voting_for(rival):
                 height = self._executor.context.height
                 await asyncio.sleep(RECOVERY_DELAY_S if is_later else STOP_DELAY_S)
-                is_catching_up = (
+                # A peer can claim any height, so the certified time of the tip limits the wait.
+                is_catching_up = self._executor.store.tip.time_ms < caught_up_ms and (
                     height < self._executor.context.height <= max(self.peer_heights.values(), default=0)
                 )
                 if self._has_stopped_voting or (not is_catching_up and self._stop_voting_for(rival)):
@@ -198,24 +203,24 @@ class ForkWatch:
     async def check_handover(self, body: bytes) -> None:
         """Stop a sole validator if an anonymous sender shows a block that it has signed and forgotten.
 
-        Raises PeerFault or Refused if the message is invalid.
+        A former sole validator only raises an alarm. Raises PeerFault or Refused if the message is invalid.
         """
         message, context = self._decode(body), self._executor.context
         header, tip = message.header, context.parent
         # A node that is catching up lacks its own blocks too, but it does not vote.
-        is_signing_alone = context.validators.n == 1 and self._replica.can_vote and tip.height > 0
+        is_voting = self._replica.can_vote and tip.height > 0
         # A healthy node signs the child of its tip before it stores that block.
-        if not is_signing_alone or header.parent == tip.hash or message.certificate is None:
+        if not is_voting or header.parent == tip.hash or message.certificate is None:
             return
         rival = await asyncio.to_thread(self._verify, header, message.certificate)
         # The next validators may be ahead of this node, so only its own signature proves that it has forgotten a block.
-        if rival is None or context.validators.keys[0] not in rival.signers:
+        if rival is None or len(rival.signers) != 1 or not self._replica.votes_with(*rival.signers):
             return
         if header.height > tip.height or header != await asyncio.to_thread(
             self._executor.store.header, header.height
         ):
             self._stop_if_required(
-                rival,
+                rival if context.validators.n == 1 else None,
                 f"this node runs from an old copy of its folder: its key has signed block {header.hash.hex()[:16]} "
                 f'of height {header.height}, which its chain lacks; see "Old copy of a founder" in the runbook',
             )

@@ -33,7 +33,7 @@ _COURIER_TAG: Final = Tag("consilium/courier-key/1")
 
 
 class HandoverCourier:
-    """Delivers handovers to refusing or rival peers, and receives them while this node is the sole validator."""
+    """Delivers handovers to refusing or rival peers, and receives them if this node has validated alone."""
 
     def __init__(self, executor: Executor, mesh: Mesh, forks: ForkWatch) -> None:
         self._executor = executor
@@ -51,8 +51,12 @@ class HandoverCourier:
 
     async def _run_round(self) -> None:
         context = self._executor.context
-        is_sole_validator = list(context.validators.keys) == [self._mesh.key]
-        self._mesh.couriers.expect([self._courier_key.public] if is_sole_validator else [], self.receive)
+        await asyncio.to_thread(self._find_handovers)
+        # An old copy may have added validators of its own before a member reaches it.
+        is_recipient = self._mesh.key in context.validators and (
+            context.validators.n == 1 or self._mesh.key in self._handovers
+        )
+        self._mesh.couriers.expect([self._courier_key.public] if is_recipient else [], self.receive)
         # A connected rival needs the handover too, because pruning may have deleted every other proof.
         rival_addresses = {
             peer.key: peer.address
@@ -73,7 +77,6 @@ class HandoverCourier:
 
     def _handovers_for(self, peer: bytes) -> list[tuple[bytes, bytes]]:
         """Return a peer's handovers with their signing keys. An old copy may still use a key that was replaced."""
-        self._find_handovers()
         state = self._executor.store.state
         return [
             (signer, handover)

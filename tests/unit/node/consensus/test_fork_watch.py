@@ -9,6 +9,7 @@ from consilium.consensus.messages import Decided, encode_message
 from consilium.consensus.restart import NEVER
 from consilium.ledger import codec
 from consilium.ledger.errors import PeerFault, Refused
+from consilium.node.consensus import forks
 from consilium.node.consensus.forks import COMPARE_EVERY_S, STOP_DELAY_S, Forked
 from consilium.node.peers.messages import Kind, Tip
 from consilium.testkit.memory.chain import BLOCK_MS, START_MS
@@ -162,3 +163,17 @@ async def test_unsolicited_headers_cause_at_most_one_response_each(is_request):
         await node.receive(peer, replace(peer.tip_message(), is_request=is_request))
     expected_responses = [codec.encode(peer.tip_message())] * 20 if is_request else []
     assert [body for *_, body in node.log] == expected_responses
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_a_claimed_height_postpones_the_exit_only_while_old_blocks_arrive(is_behind, monkeypatch):
+    observer, peer = WatchedNode(None, 2), rival_node(1, 2)
+    lag_ms = 3_600_000 if is_behind else 0
+    monkeypatch.setattr(forks, "wall_ms", lambda: observer.executor.store.tip.time_ms + lag_ms)
+    await observer.watch.compare_tip(peer.key.public, Tip(10**9, bytes(32)))
+    await observer.receive(peer, peer.tip_message())
+    loop, duration_s = asyncio.get_running_loop(), forks.CLOCK_MARGIN_MS // 1_000 + 10
+    for delay_s in range(1, duration_s, 2):
+        loop.call_later(delay_s, observer.grow, 1, 2_000)
+    with pytest.raises(TimeoutError if is_behind else Forked):
+        await asyncio.wait_for(observer.watch.run(), duration_s)

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.consensus.restart import NEVER
+from consilium.contracts.network.ballot import AddValidator
 from consilium.contracts.network.key_switch import replacement_digest
 from consilium.contracts.network.replacement import ReplaceKey
 from consilium.contracts.registry import operation
@@ -16,11 +17,13 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.node.consensus import handover
 from consilium.node.consensus.forks import HANDOVER_ALARM_S, Forked
 from consilium.node.consensus.handover import CHECKS_PER_S_MAX, HandoverCourier
+from consilium.node.consensus.joining import Joining
 from consilium.node.peers.messages import LIMITS, Kind
 from consilium.p2p.invitees import InviteeGate
 from consilium.p2p.policy import Address
-from consilium.testkit.memory.chain import BLOCK_MS, START_MS
+from consilium.testkit.memory.chain import BLOCK_MS, START_MS, until
 from tests.unit.node.consensus.fork_fixtures import RIVAL_BLOCK_MS, WatchedNode
+from tests.unit.node.consensus.membership_fixtures import decide
 
 NEW_KEY = SigningKey(bytes(range(32)))
 ADDRESS = Address("127.0.0.1", 1)
@@ -108,7 +111,9 @@ async def test_checks_are_rate_limited():
 
 
 @pytest.mark.parametrize(("index", "validator_count", "key_count"), [(0, 1, 1), (None, 1, 0), (0, 4, 0)])
-async def test_only_a_sole_validator_accepts_the_courier_key(index, validator_count, key_count):
+async def test_only_a_node_that_has_validated_alone_accepts_the_courier_key(
+    index, validator_count, key_count
+):
     node = WatchedNode(index, 1, validator_count=validator_count)
     mesh = SimpleNamespace(key=node.key.public, couriers=InviteeGate(), refusing_peers=dict, peers=list)
     with pytest.raises(TimeoutError):
@@ -170,3 +175,36 @@ async def test_a_member_delivers_the_handover_only_to_a_suspect_peer(symptom, mo
     monkeypatch.setattr(handover, "visit", visit)
     await HandoverCourier(member.executor, mesh, member.watch)._run_round()
     assert old_image.replica.can_vote == (symptom == "none")
+
+
+async def add_validator(node):
+    """Grow a founder's chain until its tip is the handover to two validators."""
+    harness, wallet = node.harness, node.harness.wallets[0]
+    decide(harness, node.executor, "add", AddValidator(NEW_KEY.public, wallet.identity))
+
+    async def submit(ready_operation):
+        return harness.act(node.executor, wallet, ready_operation).code
+
+    submitter = SimpleNamespace(institution=wallet.identity, submit=submit)
+    joining = Joining(NEW_KEY, submitter, node.executor, node.synchroniser, SimpleNamespace(verdict="intact"))
+    joining.members_changed()
+    task = asyncio.create_task(joining.run())
+    try:
+        await until(lambda: node.executor.context.validators.n == 2)
+    finally:
+        task.cancel()
+
+
+@pytest.mark.parametrize("handover_height", [4, 20])
+async def test_an_image_that_has_added_a_validator_warns_and_keeps_voting(handover_height):
+    node = founder(2)
+    await add_validator(node)
+    mesh = SimpleNamespace(key=node.key.public, couriers=InviteeGate(), refusing_peers=dict, peers=list)
+    await HandoverCourier(node.executor, mesh, node.watch)._run_round()
+    assert len(mesh.couriers.keys) == 1
+    await deliver(node, node.tip_message())
+    require_undisturbed(node)
+    await deliver(node, founder(handover_height).tip_message())
+    assert node.replica.can_vote
+    assert node.watch.problem == ""
+    assert f"shown block {handover_height}" in node.watch.status()["warning"]
