@@ -108,6 +108,8 @@ class Router:
                     await self._forks.compare_tip(peer, tip)
             case Kind.HEADER if self._forks is not None:
                 await self._forks.handle(peer, body)
+            case Kind.ANCESTRY if self._forks is not None:
+                await self._forks.check_ancestry(peer, body)
             case Kind.BATCH:
                 await self._handle_batch(peer, body)
             case Kind.BATCH_REQUEST:

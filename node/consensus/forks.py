@@ -2,7 +2,8 @@
 
 When a peer announces another tip, the two nodes exchange their headers of the lower tip's height. If those differ, the
 node searches for the last common block by bisection. That also finds a rival block whose signers it knows, because both
-chains have the same validators where they part. `consensus.forks` decides what such a block means.
+chains have the same validators where they part. A peer that has pruned that block's certificate proves the block with
+a later one. `consensus.forks` decides what a rival block means.
 """
 
 from __future__ import annotations
@@ -21,15 +22,16 @@ from consilium.consensus.replica import Replica
 from consilium.ledger import codec
 from consilium.ledger.block import CommitCertificate, Header, check_certified
 from consilium.ledger.errors import Contradicted, InvariantBroken, PeerFault, Refused
+from consilium.ledger.merkle import leaf_hash, verify_inclusion
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.membership import KEY_PREFIX_CHARS
 from consilium.node.consensus.ports import MeshSender
-from consilium.node.peers.messages import LIMITS, HeaderMessage, Kind, Tip
+from consilium.node.peers.messages import LIMITS, Ancestry, HeaderMessage, Kind, Tip
 from consilium.p2p.frame import Lane
 from consilium.runtime.clock import wall_ms
 
 CAPABILITY: Final = "headers"
-"""A node advertises this if it understands `Kind.HEADER`."""
+"""A node advertises this if it understands `Kind.HEADER` and `Kind.ANCESTRY`."""
 COMPARE_EVERY_S: Final = 5.0
 """The minimum time between two comparisons with one peer."""
 STOP_DELAY_S: Final = 3.0
@@ -171,6 +173,8 @@ class ForkWatch:
             self._note_common(peer, height)
         else:
             await self.report_rival(peer, message.header, message.certificate)
+            if message.is_request and response.certificate is None:
+                await self._send_ancestry(peer, response.header)
         comparison = self._comparisons.get(peer)
         if message.is_request or comparison is None or comparison.requested_height != height:
             return
@@ -183,6 +187,23 @@ class ForkWatch:
             await self._request(peer, (comparison.common_height + comparison.rival_height) // 2)
         elif self._rival_heights.get(peer) == comparison.rival_height:
             self._common_heights[peer] = comparison.common_height
+
+    async def check_ancestry(self, peer: bytes, body: bytes) -> None:
+        """Handle a `Kind.ANCESTRY` message. Raises PeerFault or Refused if the peer is at fault."""
+        message, store = codec.decode(body, Ancestry, LIMITS[Kind.ANCESTRY]), self._executor.store
+        descendant, height = message.descendant, message.proof.index
+        if descendant.chain_id != self._executor.context.chain_id or not verify_inclusion(
+            leaf_hash(message.ancestor_hash),
+            height,
+            descendant.height,
+            message.proof.path,
+            descendant.history_root,
+        ):
+            raise PeerFault("the header's history does not contain that block of this network")
+        if height > store.tip.height:
+            return
+        if message.ancestor_hash != (await asyncio.to_thread(store.header, height)).hash:
+            await self.report_rival(peer, descendant, message.certificate)
 
     async def report_rival(self, peer: bytes, header: Header, certificate: CommitCertificate | None) -> None:
         """Raise the alarm for a block of another chain, and stop the node if its certificate requires that.
@@ -275,6 +296,21 @@ class ForkWatch:
         self._comparisons[peer].requested_height = height
         request = await asyncio.to_thread(self._own_header, height, is_request=True)
         self._sender.send(peer, Kind.HEADER, codec.encode(request), Lane.VOTES)
+
+    async def _send_ancestry(self, peer: bytes, ancestor: Header) -> None:
+        if ancestry := await asyncio.to_thread(self._ancestry_of, ancestor):
+            self._sender.send(peer, Kind.ANCESTRY, codec.encode(ancestry), Lane.VOTES)
+
+    def _ancestry_of(self, ancestor: Header) -> Ancestry | None:
+        """Prove a block with the last one that its validators have signed, whose certificate pruning keeps."""
+        store = self._executor.store
+        tip_height = store.tip.height
+        height = min(store.set_changes(ancestor.height, tip_height), default=tip_height)
+        descendant = self._own_header(height, is_request=False)
+        if descendant.certificate is None or height <= ancestor.height:
+            return None
+        proof = store.history_proof(ancestor.height, height)
+        return Ancestry(descendant.header, descendant.certificate, ancestor.hash, proof)
 
     def _own_header(self, height: int, *, is_request: bool) -> HeaderMessage:
         store, certificate = self._executor.store, None

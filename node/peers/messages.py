@@ -27,6 +27,7 @@ from consilium.ledger.block import (
     CommitCertificate,
     Header,
 )
+from consilium.ledger.merkle import PATH_HASHES_MAX, InclusionProof
 from consilium.node.peers import snapshot_messages
 
 BLOCKS_PER_RESPONSE_MAX: Final = 64
@@ -63,6 +64,7 @@ class Kind(IntEnum):
     ADDRESS_REQUEST = 14
     ADDRESS_RESPONSE = 15
     HEADER = 16
+    ANCESTRY = 17
     ENVELOPE_REQUEST = 20
     ENVELOPE_PIECE = 21
     LETTER_ASK = 22
@@ -107,6 +109,16 @@ class HeaderMessage(codec.Wire, frozen=True):
     header: Header
     certificate: CommitCertificate | None
     is_request: bool
+
+
+class Ancestry(codec.Wire, frozen=True):
+    """A certified header, with the proof that its history contains an earlier block whose certificate is pruned."""
+
+    descendant: Header
+    certificate: CommitCertificate
+    ancestor_hash: codec.Bytes32
+    proof: InclusionProof
+    """Its index is the ancestor's height."""
 
 
 class BatchRequest(codec.Wire, frozen=True):
@@ -154,6 +166,7 @@ LIMITS: Final[dict[int, int]] = {
     Kind.CONSENSUS: MESSAGE_BYTES_MAX,
     Kind.TIP: 64,
     Kind.HEADER: HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + LENGTH_BYTES,
+    Kind.ANCESTRY: HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + (PATH_HASHES_MAX + 2) * (32 + LENGTH_BYTES),
     Kind.BATCH: BATCH_BYTES_MAX,
     Kind.BATCH_REQUEST: 16 + BLOCK_BATCHES_MAX * 34,
     Kind.BLOCKS_REQUEST: 32,

@@ -28,6 +28,7 @@ from consilium.ledger.block import (
 )
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from consilium.ledger.merkle import PATH_HASHES_MAX, InclusionProof
 from consilium.ledger.snapshot import BranchPart, RowsPart, StateRow
 from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.app.dispatch import LIMITS
@@ -37,6 +38,7 @@ from consilium.node.peers import messages
 from consilium.node.peers.messages import (
     BLOCKS_BYTES_MAX,
     BLOCKS_PER_RESPONSE_MAX,
+    Ancestry,
     BatchRequest,
     Blocks,
     BlocksRequest,
@@ -187,6 +189,13 @@ def test_every_honest_message_fits_its_size_limit(
         (Kind.ENVELOPE_PIECE, EnvelopePiece(digest, number, min(number, 2**36), bytes(PIECE_BYTES))),
     ):
         assert len(codec.encode(value)) <= LIMITS[kind]
+
+
+def test_the_longest_ancestry_fits_its_message() -> None:
+    height, digest = codec.UINT_MAX, some("hash", 32)
+    proof = InclusionProof(index=height, size=height, path=(digest,) * PATH_HASHES_MAX)
+    ancestry = Ancestry(block(height, 0).header, certificate(height, VALIDATORS_MAX), digest, proof)
+    assert codec.decode(codec.encode(ancestry), Ancestry, LIMITS[Kind.ANCESTRY]) == ancestry
 
 
 def test_the_largest_block_fits_its_message() -> None:
