@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from consilium.appkit import plugins
+from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc.values import BEFORE_ALL
 from consilium.config import gateway_address
 from consilium.config.layout import REFUSE_OUTDATED_FILE
@@ -68,8 +69,19 @@ def build_listeners(
     """Build the listeners without starting them. They call `on_broken` if a request meets a damaged store."""
     store, wallet, vault = resources.executor.store, resources.wallet, services.custody.vault
     service = _build_service(config, resources, kernel, services, status)
+
+    def graph_of(account: bytes) -> AccountGraph:
+        open_database = services.institution.database
+        if open_database is None or not open_database.was_created:
+            return AccountGraph()
+        from consilium.database import people
+
+        open_database().prepare(people.SCHEMA)
+        with open_database().read() as transaction:
+            return people.checked_graph(people.graph_in(transaction, [account]), store.state)
+
     portal_rpc_methods = portal_methods(
-        resources.clock, Host(None if wallet is None else wallet.identity, lambda: store.state)
+        resources.clock, Host(None if wallet is None else wallet.identity, lambda: store.state, graph_of)
     )
     encrypted_calls = None
     if wallet is not None:
@@ -80,7 +92,7 @@ def build_listeners(
             metrics=metrics,
             on_broken=on_broken,
             # Otherwise our staff could read everything through any other member's listener.
-            portal_methods=portal_methods(resources.clock, Host(None, lambda: store.state)),
+            portal_methods=portal_methods(resources.clock, Host(None, lambda: store.state, graph_of)),
             requires_hybrid=config.node.require_hybrid_calls,
         )
 

@@ -8,10 +8,11 @@ pure, so that `CertifiedState.judge` can run them.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
 from consilium.appkit import plugins
+from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc.portal_client import token_digest
 from consilium.contracts.access import death, relatives
 from consilium.contracts.access.consent import EVERYBODY
@@ -49,6 +50,7 @@ class Credentials(NamedTuple):
     key: bytes | None
     time_ms: int
     host: bytes | None = None
+    graph_of: Callable[[bytes], AccountGraph] | None = None
 
 
 def verify_token(token: str, chain_id: bytes, clock: NodeClock) -> Credentials:
@@ -140,7 +142,11 @@ def visitor_of(credentials: Credentials, state: StateReader) -> Visitor | None:
     if caller is None or not _is_staff(state, caller, credentials):
         return None
     member = identity.require(state, caller).sponsor or caller
-    return None if member == credentials.host else Visitor(caller, member, credentials.time_ms)
+    return (
+        None
+        if member == credentials.host
+        else Visitor(caller, member, credentials.time_ms, graph_of=credentials.graph_of)
+    )
 
 
 def invited_reader(credentials: Credentials, subject: bytes | None, state: StateReader) -> Visitor | None:

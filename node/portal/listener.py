@@ -5,7 +5,9 @@ A method that could reveal a patient's activity takes the additional parameter `
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache, partial, reduce
@@ -16,6 +18,7 @@ import msgspec
 
 from consilium.appkit.policy.operations import OperationClass
 from consilium.client.certified_state import CertifiedState
+from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc import enrolment_tags, patient_requests
 from consilium.client.rpc.results import EventAt
 from consilium.config.sections.node import RpcSection
@@ -99,6 +102,8 @@ class Host(NamedTuple):
 
     institution: bytes | None
     state: Callable[[], StateReader]
+    graph_of: Callable[[bytes], AccountGraph] | None = None
+    """Reads the merges and links around an account from the institution's database. It blocks."""
 
 
 def portal_methods(clock: NodeClock, host: Host) -> dict[str, Method]:
@@ -122,6 +127,19 @@ def _staff_reader(credentials: access.Credentials, params: Any, state: StateRead
     return key_entry.identity
 
 
+async def _is_allowed(
+    state: CertifiedState, rule: Rule, credentials: access.Credentials, params: Any
+) -> bool:
+    """Apply a rule. A rule must not block, so its first run only notes the patients whose other accounts it needs."""
+    graphs: dict[bytes, AccountGraph] = defaultdict(AccountGraph)
+    check = partial(rule, credentials._replace(graph_of=graphs.__getitem__), params)
+    is_allowed = await state.judge(check)
+    if not is_allowed or not graphs or (graph_of := credentials.graph_of) is None:
+        return is_allowed
+    graphs.update(await asyncio.to_thread(lambda: {patient: graph_of(patient) for patient in graphs}))
+    return await state.judge(check)
+
+
 async def _authorise(
     api: NodeApi, rule: Rule, credentials: access.Credentials, params: Any, name: str
 ) -> Visitor | None:
@@ -129,7 +147,7 @@ async def _authorise(
     state = CertifiedState(api)
     if await state.judge(partial(rule, credentials._replace(key=None), params)):
         return None
-    if credentials.key is None or not await state.judge(partial(rule, credentials, params)):
+    if credentials.key is None or not await _is_allowed(state, rule, credentials, params):
         raise Refused("portal.unauthorised", name)
     visitor = await state.judge(partial(access.visitor_of, credentials))
     if practitioner := await state.judge(partial(_staff_reader, credentials, params)):
@@ -160,7 +178,7 @@ def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method
         key = access.verify_token(params.token, api.genesis.chain_id, clock).key
 
         async def authorise(query: Any = params, query_rule: Rule = rule) -> Visitor | None:
-            credentials = access.Credentials(key, clock(), host.institution)
+            credentials = access.Credentials(key, clock(), host.institution, host.graph_of)
             return await _authorise(api, query_rule, credentials, query, method.name)
 
         visitor = await authorise()

@@ -12,6 +12,8 @@ from collections.abc import Callable, Collection, Sequence
 from functools import cache, partial
 from typing import Final, NamedTuple
 
+from consilium.client.linking.blocks import Extent, blocked_extent
+from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc.results import EventAt
 from consilium.contracts.access.consent import EVERYBODY
 from consilium.contracts.access.decision import Question, decide
@@ -74,6 +76,17 @@ class Visitor(NamedTuple):
     time_ms: int
     is_invited: bool = False
     """Whether the caller is a guest, a relative or a reader from a partner network."""
+    graph_of: Callable[[bytes], AccountGraph] | None = None
+    """Returns the merges and links that the node's institution knows around an account."""
+
+    def other_block(self, state: StateReader, patient: bytes, purpose: str) -> Extent:
+        """Return what the patient's other accounts deny to the caller, their team or their member."""
+        if self.graph_of is None or not (graph := self.graph_of(patient)).other_accounts(patient):
+            return Extent.NONE
+        return max(
+            blocked_extent(party, graph, self.caller, purpose, patient, self.time_ms, state)
+            for party in self.parties(state)
+        )
 
     def parties(self, state: StateReader) -> set[bytes]:
         """Return the ids by which the ledger can name the caller. A team's founder chooses its id freely."""
@@ -90,7 +103,7 @@ class Visitor(NamedTuple):
             blocked_compartments(state, party, patient, purpose, self.time_ms, even_without_chart=True)
             for party in self.parties(state)
             for purpose in BLOCKED_PURPOSES
-        )
+        ) or any(self.other_block(state, patient, purpose) for purpose in BLOCKED_PURPOSES)
 
     def compartments(self, state: StateReader, patient: bytes) -> set[bytes]:
         """Return the patient's compartments that the ledger would let the caller read for some purpose."""
@@ -101,6 +114,9 @@ class Visitor(NamedTuple):
             for compartment in (chart.compartments if chart else ())
             if any(
                 decide(question(compartment, is_general(state, compartment), purpose)).allow
+                and not self.other_block(state, patient, purpose).covers(
+                    is_sensitive=not is_general(state, compartment)
+                )
                 for purpose in PURPOSES
             )
         }
@@ -161,6 +177,8 @@ class VisibleEvents:
 
     def _select(self, visitor: Visitor, page: Sequence[EventAt]) -> list[EventAt]:
         state = self._state()
+        if visitor.graph_of is not None:
+            visitor = visitor._replace(graph_of=cache(visitor.graph_of))
         parties = visitor.parties(state)
         readable = visitor.compartments(state, self._subject) if self._subject else set()
         blocks = cache(lambda subject: _is_patient(state, subject) and visitor.is_blocked(state, subject))

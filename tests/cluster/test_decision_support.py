@@ -259,12 +259,15 @@ async def test_linked_accounts_share_their_alerts_and_blocks(south):
         (first.wallet.identity, second.wallet.identity),
         (second.wallet.identity,),
     )
+    for path in (f"AllergyIntolerance?patient={first.id}", f"Patient/{first.id}/$summary"):
+        chart_text = (await south.doctor.get(f"/fhir/{path}")).text
+        assert ("penicillin" in chart_text.lower(), "linked account" in chart_text) == (True, False)
     await assert_lists_name_the_linked_account(south, first.id, second.id)
 
-    # A token that may not read the link learns only that the check is incomplete.
+    # A token that may not read the link still gets the linked account's alert.
     narrow_token = await south.gateway.service(scope="system/AllergyIntolerance.rs system/Patient.rs")
-    cards_json = json.dumps(await settled(narrow_token, request, ["not-checked"]))
-    assert "a linked account, which was not checked" in cards_json
+    cards_json = json.dumps(await cards_for(narrow_token, request))
+    assert "in a linked account" in cards_json
     assert second.id not in cards_json
 
     await first.consent(doctor.identity, effect="deny")

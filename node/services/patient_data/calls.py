@@ -36,6 +36,8 @@ def run(
     Raises Refused `rpc.unknown_method`, `rpc.invalid_params`, `identity.*`, `representation.not_appointed`,
     `records.not_a_patient`, `erasure.erased`, `death.in_effect`, `database.*`, and the handler's errors.
     """
+    from consilium.database import people
+
     declared_call, schemas = _declaration(call, state(), time_ms)
     if declared_call is None:
         raise Refused("rpc.unknown_method", f"no active application has {call.application}.{call.name}")
@@ -43,7 +45,7 @@ def run(
         arguments = msgspec.json.decode(call.arguments, type=declared_call.arguments)
     except msgspec.DecodeError as error:
         raise Refused("rpc.invalid_params", str(error)) from None
-    for schema in schemas:
+    for schema in (people.SCHEMA, *schemas):
         database.prepare(schema)
     with database.write() if declared_call.is_write else database.read() as transaction:
         # This check holds the write lock, so that no row can follow the deletion of an erased patient's rows.
@@ -64,6 +66,10 @@ def run(
             value=arguments,
             data=call.data,
             death_ms=vital_status.status_of(current_state, call.patient).effective_ms,
+            death_ms_by_account={
+                account: vital_status.status_of(current_state, account).effective_ms
+                for account in people.person_in(transaction, call.patient, current_state).accounts
+            },
         )
         handler_result = declared_call.handler(transaction, request)
     is_representative_read = call.signer != call.patient and not declared_call.is_write

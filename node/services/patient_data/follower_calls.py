@@ -11,15 +11,15 @@ import msgspec
 
 from consilium.appkit.patient_calls import PatientCall, PatientRequest
 from consilium.client.operations.consent.followers import Choice, Follower, Following
-from consilium.database import DatabaseTransaction, care_plans, following, following_choices, staff_merges
+from consilium.database import DatabaseTransaction, care_plans, following, following_choices, people
 from consilium.ledger.errors import Refused
 
-SCHEMAS: Final = (care_plans.SCHEMA, following.SCHEMA, following_choices.SCHEMA, staff_merges.SCHEMA)
+SCHEMAS: Final = (care_plans.SCHEMA, following.SCHEMA, following_choices.SCHEMA, people.SCHEMA)
 
 
 def _show(transaction: DatabaseTransaction, request: PatientRequest) -> Following:
     patient, is_own = request.patient, request.signer == request.patient
-    accounts = staff_merges.patient_of(transaction, patient).accounts
+    accounts = people.person_in(transaction, patient).merged
     # A representative is appointed for one account. A merge can be wrong, so it reveals nothing sensitive.
     followers = [
         Follower(follower.clinician.hex(), follower.reason, follower.since_ms)
@@ -50,7 +50,7 @@ def _apply_choice(transaction: DatabaseTransaction, request: PatientRequest) -> 
     if request.value.is_stopped:
         following.stop(transaction, request.patient, request.time_ms)
     elif current.may_resume:
-        following.resume(transaction, staff_merges.patient_of(transaction, request.patient).accounts)
+        following.resume(transaction, people.person_in(transaction, request.patient).merged)
     else:
         raise Refused("representation.not_appointed", "only the patient can undo her own stop")
     change = following_choices.Change(current.revision + 1, is_by_representative=not is_own)

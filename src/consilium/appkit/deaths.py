@@ -3,7 +3,7 @@
     if await deaths.has_died(context.session, context.database, [patient]): ...
 
 A death counts if the ledger's attestations are in effect, or if a current Patient record of the institution reports it.
-A death in one account counts for the accounts that staff have merged with it.
+A death in one account counts for the person's merged and linked accounts.
 The answer only suspends the institution's own work, so a correction restores that work. Consents and keys follow the
 ledger alone. Importing this module does not import SQLAlchemy.
 """
@@ -35,10 +35,13 @@ async def stages(
     """
     if database is None or not patients:
         return await reported_deaths(session, patients)
-    accounts_by_patient, recorded_accounts = await database.query(_accounts_and_deaths, database, patients)
+    from consilium.database.people import People
+
+    persons = await People(session, database).of_many(patients)
+    accounts_by_patient = {patient: person.accounts for patient, person in persons.items()}
     all_accounts = [account for accounts in accounts_by_patient.values() for account in accounts]
     stages_by_account = await reported_deaths(session, list(dict.fromkeys(all_accounts)))
-    for account in recorded_accounts:
+    for account in await database.query(_recorded_deaths, database, set(all_accounts)):
         stages_by_account[account] = "deceased"
     stages_by_patient: dict[bytes, Stage] = {}
     for patient, accounts in accounts_by_patient.items():
@@ -61,25 +64,17 @@ async def has_died(
 
 def has_died_in_call(transaction: DatabaseTransaction, request: PatientRequest) -> bool:
     """Return `has_died` for a patient's call, which brings the ledger's answer with it. This blocks."""
-    from consilium.database import recorded_deaths, staff_merges
+    from consilium.database import people, recorded_deaths
 
-    is_attested = request.death_ms is not None and request.death_ms <= request.time_ms
-    accounts = staff_merges.patient_of(transaction, request.patient).accounts
+    death_times = (request.death_ms, *request.death_ms_by_account.values())
+    is_attested = any(death_ms is not None and death_ms <= request.time_ms for death_ms in death_times)
+    accounts = request.death_ms_by_account or people.person_in(transaction, request.patient).accounts
     return is_attested or bool(recorded_deaths.among(transaction, accounts))
 
 
-def _accounts_and_deaths(
-    database: Database, patients: Collection[bytes]
-) -> tuple[dict[bytes, tuple[bytes, ...]], set[bytes]]:
-    """Return each patient's merged accounts, and those of all the accounts that have a recorded death."""
-    from consilium.database import recorded_deaths, staff_merges
+def _recorded_deaths(database: Database, accounts: Collection[bytes]) -> set[bytes]:
+    from consilium.database import recorded_deaths
 
     database.prepare(recorded_deaths.SCHEMA)
     with database.read() as transaction:
-        merged_patients = staff_merges.patients_among(transaction, patients)
-        accounts_by_patient = {
-            patient: merged_patients[patient].accounts if patient in merged_patients else (patient,)
-            for patient in patients
-        }
-        all_accounts = {account for accounts in accounts_by_patient.values() for account in accounts}
-        return accounts_by_patient, recorded_deaths.among(transaction, all_accounts)
+        return recorded_deaths.among(transaction, accounts)

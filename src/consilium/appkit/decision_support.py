@@ -120,13 +120,13 @@ async def _merged_accounts(session: Session, node: Node | None, account: bytes) 
     """Return the accounts that the staff of the node's institution have merged with this one."""
     if node is None or (folder := folder_of(node)) is None:
         return ()
-    from consilium.database import staff_merges
+    from consilium.database import people
     from consilium.database.layout import ID_FILE
 
     if not (folder / ID_FILE).exists():
         return ()
-    store = LazyStore(StoreLocation.of(session, node, "staff_merges"), staff_merges.__name__)
-    return await store.run(lambda transaction: staff_merges.patient_of(transaction, account).accounts)
+    store = LazyStore(StoreLocation.of(session, node, "account_links"), people.__name__)
+    return await store.run(lambda transaction: people.person_in(transaction, account).merged)
 
 
 async def _waiting_records(session: Session, node: Node | None, patient: bytes) -> list[ChartRecord]:

@@ -6,8 +6,8 @@ and authenticates each call, and runs its handler in one transaction of the inst
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ class PatientRequest:
         value: The arguments, as the call's `arguments` type.
         data: The binary data that came with the arguments.
         death_ms: When the patient's death takes or took effect, if two institutions attest it.
+        death_ms_by_account: The same for each of the person's accounts. Ask `deaths.has_died_in_call` instead.
     """
 
     patient: bytes
@@ -36,6 +37,7 @@ class PatientRequest:
     value: Any = None
     data: bytes = b""
     death_ms: int | None = None
+    death_ms_by_account: Mapping[bytes, int | None] = field(default_factory=dict, hash=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from consilium.appkit.patient_registry import PatientRegistry
     from consilium.appkit.person_chart import PersonChart
     from consilium.appkit.staff_actions import Desk
+    from consilium.client.linking.person import Person
     from consilium.client.rpc import Committed
     from consilium.client.session import Keep, Session
     from consilium.database import Database
@@ -86,6 +87,13 @@ class JobContext(Protocol):
     def institution_name(self, institution: bytes) -> str:
         """Return the name of one of the network's institutions, or an empty string if it is unknown."""
 
+    async def person(self, patient: bytes) -> Person:
+        """Return the person who has an account. A route gets only those other accounts that are `visible`.
+
+        Data stays under its own account, so read each of `person.merged`, and apply a restriction to each of
+        `person.accounts`. A patient's own application gets no other account.
+        """
+
     async def person_chart(self, patient: bytes, *types: str) -> PersonChart:
         """Return the records of some types in a patient's account and linked accounts, and say what may be missing.
 
@@ -139,12 +147,6 @@ class Context(JobContext, Protocol):
 
         The argument is a FHIR Reference, or a text: `Patient/<id>`, an id, `<system>|<value>`, or a record number. An
         id may be one that the calling system assigned.
-        """
-
-    async def merged_accounts(self, patient: bytes) -> list[bytes]:
-        """Return an account, followed by the `visible` accounts that staff have merged with it.
-
-        Data stays under its own account, so read each one. A token for one patient gets no other account.
         """
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:

@@ -15,7 +15,7 @@ from consilium.database.schema import StoreSchema, patient_column
 
 PATIENTS_PER_QUERY: Final = 500
 
-SCHEMA: Final = StoreSchema("recorded_deaths", after=("consilium.database.staff_merges",))
+SCHEMA: Final = StoreSchema("recorded_deaths", after=("consilium.database.account_links",))
 PATIENTS: Final = SCHEMA.table(
     "patients",
     patient_column(primary_key=True),

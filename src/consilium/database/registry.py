@@ -47,6 +47,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.member_notices",
     "consilium.database.recorded_deaths",
     "consilium.database.staff_merges",
+    "consilium.database.account_links",
     # The node
     "consilium.node.services.patient_index.directory",
     "consilium.node.services.patient_index.tag_table",

@@ -21,7 +21,7 @@ from consilium.contracts.kernel.purposes import covers
 from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE
 from consilium.contracts.people.identity import GUEST, IDENTITIES, KEYS, PATIENT
 from consilium.contracts.people.teams import TEAMS
-from consilium.database import TRANSIENT, Database, staff_merges
+from consilium.database import TRANSIENT, Database, people
 from consilium.database.managed_wallets import CLAIMED, ManagedWallets
 from consilium.ingest.consent.choices import is_denial, read_denial, review_reason
 from consilium.ingest.consent.fhir_import import placeholder_class_map
@@ -198,9 +198,9 @@ class Denials:
         return wallet if key is None or key.revoked_ms is None else None
 
     def _merged_accounts(self, patient: bytes) -> tuple[bytes, ...]:
-        self._database.prepare(staff_merges.SCHEMA)
+        self._database.prepare(people.SCHEMA)
         with self._database.read() as transaction:
-            return staff_merges.patient_of(transaction, patient).accounts
+            return people.person_in(transaction, patient).merged
 
 
 def managed_wallet(database: Database, account: bytes) -> Wallet | None:

@@ -1498,6 +1498,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The account link document is damaged, or one of its signatures is not valid.",
             "Get the file again from the previous signer, or create a new link.",
         ),
+        "links.blocked": _entry(
+            "The patient has blocked this reader in a linked account.",
+            "Ask the patient to withdraw the block. In an emergency, use emergency access.",
+        ),
         "links.incomplete": _entry(
             "The account link is missing a required signature.",
             "Give the file to the party that the message names, to sign with `consilium patients "

@@ -74,6 +74,9 @@ class FakeSession:
     chain_id = CHAIN
     clock_ms = RECORDED_MS + 1_000
 
+    async def state(self, table: object, key: bytes) -> None:
+        """Return nothing, because the ledger is empty."""
+
 
 class FakeAskers:
     """One token, one asker: change `one` to try another."""

@@ -63,7 +63,7 @@ async def variants(context: Context, request: Request) -> Response:
     genomes = await read_genomes(caller.session, caller.purpose, patient, requester)
     if not await context.visible([patient]):
         raise NOT_FOUND(NOTHING_READABLE)
-    other_accounts = (await context.merged_accounts(patient))[1:]
+    other_accounts = list((await context.person(patient)).other_merged)
     # The ledger does not apply one account's block to a merged account.
     other_accounts = sorted(await context.visible(other_accounts, completely=True)) if other_accounts else []
     for account in other_accounts:

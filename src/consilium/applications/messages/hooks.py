@@ -27,7 +27,7 @@ async def refill_request(context: Context, patient: bytes, thread_id: str) -> ho
         if refusal.code != UNKNOWN_THREAD.code:
             raise
         return None
-    if bytes.fromhex(thread.patient) not in await context.merged_accounts(patient) or not thread.medication:
+    if bytes.fromhex(thread.patient) not in (await context.person(patient)).merged or not thread.medication:
         return None
     return hooks.RefillRequest(thread.medication, await access.is_confidential(context, thread))
 

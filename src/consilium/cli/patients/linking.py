@@ -14,14 +14,17 @@ from rich.console import Group
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import hexadecimal, identity_id, open_wallet, wall_ms, when
+from consilium.appkit.cli.nodes import folder_of
 from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
+from consilium.appkit.cli.stores import LazyStore, StoreLocation
 from consilium.cli.consent.linked_denials import LinkedWallet, sync_denials
 from consilium.cli.context.custodians import Custodian, custodian_targets
 from consilium.cli.context.managed_wallets import open_managed_wallet
 from consilium.cli.context.nodes import target
 from consilium.cli.records.move import connect_with_custodians, moved_value, vaults_of
+from consilium.client.certified_state import CertifiedState
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.format_version import with_unknown
 from consilium.client.linking import document
@@ -134,7 +137,7 @@ def link(
                 f"it lacks {link_document.lacks}: use --out to write it to a file for signing",
             )
         return await _save_and_record(
-            session, connected_custodians, link_document, held_wallets, out, write_new
+            node, session, connected_custodians, link_document, held_wallets, out, write_new
         )
 
     _run_with_custodians(report, node, custodian, run)
@@ -166,6 +169,7 @@ def accept(
 
     async def run(session: Session, connected_custodians: Sequence[Custodian]) -> Answer:
         return await _save_and_record(
+            node,
             session,
             connected_custodians,
             await linking.sign(session, link_document, held_wallets),
@@ -177,7 +181,25 @@ def accept(
     _run_with_custodians(report, node, custodian, run)
 
 
+async def _store_link(node: str, session: Session, link_document: Link) -> None:
+    """Tell the institution's gateways about a link, if the node's folder is on this machine and has a database."""
+    from consilium.database import account_links
+    from consilium.database.layout import ID_FILE
+
+    node_target = target(node)
+    if (folder := folder_of(node_target)) is not None and (folder / ID_FILE).exists():
+        is_active = await CertifiedState(session.rpc).judge(
+            lambda state: document.is_active(state, link_document)
+        )
+        store = LazyStore(StoreLocation.of(session, node_target, "account_links"), account_links.__name__)
+        await store.run(
+            lambda transaction: account_links.save(transaction, link_document, is_active=is_active),
+            write=True,
+        )
+
+
 async def _save_and_record(
+    node: str,
     session: Session,
     connected_custodians: Sequence[Custodian],
     link_document: Link,
@@ -193,6 +215,8 @@ async def _save_and_record(
         link_results = await linking.enter(
             session, link_document, held_wallets, vaults=vaults_of(connected_custodians, session)
         )
+        if held_wallets:
+            await _store_link(node, session, link_document)
         conditional_count = sum(link_result.conditional for link_result in link_results)
     recorded_in = (
         [held_wallet.wallet.identity for held_wallet in held_wallets] if link_document.lacks is None else []

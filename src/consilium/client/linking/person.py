@@ -1,10 +1,13 @@
-"""Find all accounts of one person by following their links."""
+"""Find all accounts of one person by following their merges and links."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Awaitable, Callable, Container, Iterable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from consilium.client.linking.document import Link
 
 ACCOUNTS_MAX: Final = 16
 """The maximum number of accounts whose links are followed. Further accounts count as unreached."""
@@ -15,11 +18,72 @@ class Person:
     """The accounts of one person, as far as a reader knows them.
 
     `accounts` begins with the account from which the search started. `unreached` lists those of them that the reader
-    could not open, and which may have further links.
+    could not open, and which may have further links. `merged` lists the accounts that form one chart at the
+    institution, with the surviving one first. It is empty if the search had no institution's database.
     """
 
     accounts: tuple[bytes, ...]
     unreached: tuple[bytes, ...]
+    merged: tuple[bytes, ...] = ()
+
+    @property
+    def survivor(self) -> bytes:
+        """The account under which the institution files new work."""
+        return (self.merged or self.accounts)[0]
+
+    @property
+    def linked(self) -> tuple[bytes, ...]:
+        """The other accounts that belong to the person only through a link."""
+        return tuple(account for account in self.accounts[1:] if account not in self.merged)
+
+    @property
+    def other_merged(self) -> tuple[bytes, ...]:
+        """The merged accounts, without the one from which the search started."""
+        return tuple(account for account in self.merged if account != self.accounts[0])
+
+    def limited_to(self, visible_accounts: Container[bytes]) -> Person:
+        """Return the person as a reader knows her who may see only some of her accounts."""
+        groups = (self.accounts, self.unreached, self.merged)
+        return Person(
+            *(tuple(account for account in group if account in visible_accounts) for group in groups)
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class AccountGraph:
+    """The merges and links of some accounts, by account. Only the `active_links` connect accounts."""
+
+    merged: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
+    links: dict[bytes, list[Link]] = field(default_factory=dict)
+    active_links: set[Link] = field(default_factory=set)
+
+    def other_accounts(self, account: bytes) -> dict[bytes, Link | None]:
+        """Return the person's other accounts, each with the link that leads to it, or None if a merge does."""
+        accounts = [account]
+        link_by_account: dict[bytes, Link | None] = {}
+        for position, member in enumerate(accounts):
+            if position == ACCOUNTS_MAX:
+                break
+            neighbours: list[tuple[bytes, Link | None]] = [
+                (other, None) for other in self.merged.get(member, ())
+            ]
+            neighbours += [
+                (link.other(member), link) for link in self.links.get(member, ()) if link in self.active_links
+            ]
+            for neighbour, link in neighbours:
+                if neighbour not in accounts:
+                    accounts.append(neighbour)
+                    link_by_account[neighbour] = link
+        return link_by_account
+
+    def person(self, account: bytes) -> Person:
+        """Return the person who has an account."""
+        accounts = (account, *self.other_accounts(account))
+        return Person(accounts, accounts[ACCOUNTS_MAX:], self.merged.get(account, (account,)))
+
+    def without_merges(self) -> AccountGraph:
+        """Return only the links, which the patient's own keys have signed."""
+        return AccountGraph({}, self.links, self.active_links)
 
 
 async def accounts_of(

@@ -13,6 +13,7 @@ from consilium.appkit.patient_logins import PatientLogins
 from consilium.appkit.person_chart import PersonChart
 from consilium.appkit.route_context import Caller
 from consilium.appkit.staff_actions import Desk
+from consilium.client.linking.person import Person
 from consilium.client.rpc import Committed
 from consilium.client.session import Keep, Session
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -123,6 +124,10 @@ class ApplicationContext:
             FhirRequester(self.session, is_service=True), patient, types, with_merged=False
         )
 
+    async def person(self, patient: bytes) -> Person:
+        """Return the person who has an account."""
+        return await self.services.gate.person(patient)
+
     async def _read_person(
         self, requester: FhirRequester, patient: bytes, types: Collection[str], *, with_merged: bool = True
     ) -> PersonChart:
@@ -221,9 +226,15 @@ class RouteContext(ApplicationContext):
         account = await self.services.patients.find(name)
         return account if covers_patient(requester, account) else None
 
-    async def merged_accounts(self, patient: bytes) -> list[bytes]:
-        """Return an account, followed by the merged accounts that the caller may see."""
-        return [patient, *await self.services.gate.joined_accounts(self._requester, patient)]
+    async def person(self, patient: bytes) -> Person:
+        """Return the person who has an account, without the other accounts that the caller may not see."""
+        gate, requester = self.services.gate, self._requester
+        person = await gate.person(patient, requester)
+        if len(person.accounts) == 1:
+            return person
+        return person.limited_to(
+            {patient, *covered_patients(requester, await gate.readable(requester, person))}
+        )
 
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
         """Return those of `accounts` that the caller may see under both the access token's patient restrictions and the

@@ -89,7 +89,7 @@ class ProgressRoutes:
             "screening_reminders": follow_up.has_screening,
             "reminder_limits": [] if institution_scope.has_general_consent else [NO_CONSENT],
         }
-        accounts = [patient, *await self._services.gate.merged_accounts(requester, patient)]
+        accounts = [patient, *(await self._services.gate.person(patient, requester)).other_merged]
         return private_json_response(self._report(accounts, patient_plans, plans) | reminders)
 
     async def _worklist(self, request: web.Request) -> web.Response:
@@ -123,7 +123,7 @@ class ProgressRoutes:
 
         Merged accounts share one row, which the first of them that has a plan supplies.
         """
-        accounts = [patient, *await self._services.gate.merged_accounts(requester, patient)]
+        accounts = [patient, *(await self._services.gate.person(patient, requester)).other_merged]
         for account in accounts:
             if (
                 account < patient

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from consilium.client.linking.blocks import Extent
 from consilium.client.linking.person import accounts_of, describe_unreached
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -23,10 +24,10 @@ from consilium.gateway.charts.assembly import ORIGIN
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.links import LINK_TYPE, active_links
+from consilium.gateway.charts.merged import for_whole_person, other_accounts
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.gate.token_limits import covers_patient, may_read, may_read_all, may_read_general
 from consilium.ledger.errors import Refused
 
@@ -176,31 +177,33 @@ class ChartSource:
         requester = replace(requester, automated=True)
         deadline_s = asyncio.get_running_loop().time() + OPEN_TIMEOUT_S
         charts: list[ReadableChart] = []
-        merged_accounts = await self._services.gate.merged_accounts(requester, patient)
+        merged_accounts = (await self._services.gate.person(patient, requester)).merged
 
         async def open_account(account: bytes) -> Sequence[bytes] | None:
-            if account != patient and not (
-                (may_read(requester, LINK_TYPE) or account in merged_accounts)
-                and covers_patient(requester, account)
-            ):
+            reader = (
+                requester if account == patient else await for_whole_person(self._services.gate, requester)
+            )
+            if account != patient and not covers_patient(reader, account):
                 return None
             try:
                 async with asyncio.timeout_at(deadline_s):
-                    charts.append(await self._open(requester, account))
+                    charts.append(await self._open(reader, account))
             except (Refused, TimeoutError):
                 if account == patient:
                     raise
                 return None
-            return charts[-1].linked
+            return [*charts[-1].linked, *await other_accounts(self._services.gate, requester, account)]
 
         person = await accounts_of(patient, open_account)
         if len(person.accounts) == 1:
             return charts[0]
+        visible_links = {account for chart in charts for account in chart.linked}
         gaps = [
             describe_unreached(account, "was not checked")
             if may_read(requester, LINK_TYPE) or account in merged_accounts
             else _UNNAMED_ACCOUNT
             for account in person.unreached
+            if account in visible_links  # A link that only another reader has opened stays private.
         ]
         chart = await asyncio.to_thread(_combined, charts, gaps)
         if not any(account_chart.merged_only for account_chart in charts):
@@ -266,7 +269,7 @@ class ChartSource:
         # Scopes and roles may hide the link, but the caller must still learn that the check is incomplete.
         links = await active_links(requester.session, details.chart if details else open_chart)
         linked_accounts = [link.other for link in links]
-        merged_only = frozenset(await gate.merged_accounts(requester, patient)).difference(linked_accounts)
+        merged_only = frozenset((await gate.person(patient, requester)).merged) - {patient, *linked_accounts}
         # The gate also knows the denials that the patient has signed in a linked account.
         has_all_sensitive = scope.has_all_sensitive and not await gate.limited_patients(requester, [patient])
         return ReadableChart(

@@ -117,12 +117,12 @@ class OpenCharts:
         self._polls: PollingDetector[_Key] = PollingDetector()
         self._reader.openings.on_progress = self.mark_outdated
         self.listeners: list[EvictionListener] = [self._reader.openings]
-        self.on_link: Callable[[VerifiedLink], None] = lambda link: None
+        self.on_link: Callable[[VerifiedLink], Awaitable[None]] | None = None
         """Receives each link to another account that is found in a chart."""
         self.is_receiving_events = True
         """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
         self._eviction_counts: Counter[bytes] = Counter()
-        """Counts evictions by patient, reader or institution while reads are in progress, to detect races."""
+        """Counts evictions by patient, reader, institution or grantor during reads, to detect races."""
 
     # --- opening ----------------------------------------------------------------------------------------------------
 
@@ -250,8 +250,8 @@ class OpenCharts:
         try:
             institution = (await session.identity_of(session.identity)).sponsor or session.identity
             async for _ in OPEN_RETRY.schedule():
-                involved_ids = (patient, session.identity, institution)
-                eviction_counts = [self._eviction_counts[identity] for identity in involved_ids]
+                # Copy every count, because only the read reveals the grantors.
+                earlier_counts = self._eviction_counts.copy()
                 cached_chart = self._get_cached(key)
                 try:
                     read_chart = await self._read(
@@ -266,8 +266,10 @@ class OpenCharts:
                         raise
                     continue  # A custodian saw the revocation first, so request a new decision.
                 for link in await active_links(session, read_chart.chart):
-                    self.on_link(link)
-                if eviction_counts == [self._eviction_counts[identity] for identity in involved_ids]:
+                    if self.on_link is not None:
+                        await self.on_link(link)
+                parties = (patient, session.identity, institution, *read_chart.scope.grantors)
+                if all(earlier_counts[party] == self._eviction_counts[party] for party in parties):
                     has_news = key in self._outdated_keys
                     is_behind = read_chart.is_behind or has_news
                     is_listed = not requester.subscription_reason or bool(

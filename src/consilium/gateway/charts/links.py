@@ -8,13 +8,17 @@ from typing import Any, Final
 from consilium.client.linking import document
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.linking.person import describe_unreached
+from consilium.client.operations.charts.scope import scope_of
 from consilium.client.session import Session
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import may_read
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_node_error
 
 LINK_TYPE: Final = document.HEADER.resource_type
+_UNNAMED_NOTICE: Final = "The same person has a linked account, which this result does not include in full."
 _INDEX_KEY: Final = "account links"
 
 
@@ -70,9 +74,12 @@ def notices_of(accounts: Iterable[bytes]) -> list[str]:
 
 def warnings_of(accounts: Iterable[bytes]) -> list[dict[str, Any]]:
     """Return `notices_of` as the outcome entry of a searchset Bundle, or an empty list."""
+    return _outcome_entries(notices_of(accounts))
+
+
+def _outcome_entries(notices: Iterable[str]) -> list[dict[str, Any]]:
     issues = [
-        {"severity": "warning", "code": "incomplete", "details": {"text": notice}}
-        for notice in notices_of(accounts)
+        {"severity": "warning", "code": "incomplete", "details": {"text": notice}} for notice in notices
     ]
     outcome = {"resourceType": "OperationOutcome", "id": "linked", "issue": issues}
     return [{"resource": outcome, "search": {"mode": "outcome"}}] if issues else []
@@ -80,9 +87,41 @@ def warnings_of(accounts: Iterable[bytes]) -> list[dict[str, Any]]:
 
 async def link_notices(gate: Gate, requester: FhirRequester, *charts: OpenChart) -> list[str]:
     """Return a sentence for each linked account whose records a result from these charts lacks."""
-    return notices_of(await readable_links(gate, requester, *charts))
+    notices = notices_of(await readable_links(gate, requester, *charts))
+    if requester.is_patient_app:
+        return notices
+    linked_accounts = {
+        link.other for chart in charts for link in await active_links(requester.session, chart)
+    }
+    if not linked_accounts and len(charts) <= 1:
+        return notices
+    merged_accounts = (await gate.person(charts[0].patient, requester)).merged
+    # Without a consent, an account still opens with the institution's own records.
+    partial_accounts = [
+        chart.patient
+        for chart in charts[1:]
+        if chart.patient not in merged_accounts and not await _has_all_general(requester, chart.patient)
+    ]
+    if may_read(requester, LINK_TYPE):
+        return notices + [
+            describe_unreached(account, "this result does not include in full")
+            if account in linked_accounts
+            else _UNNAMED_NOTICE
+            for account in partial_accounts
+        ]
+    unopened_accounts = linked_accounts.difference(merged_accounts, (chart.patient for chart in charts))
+    return [*notices, _UNNAMED_NOTICE] if partial_accounts or unopened_accounts else notices
+
+
+async def _has_all_general(requester: FhirRequester, account: bytes) -> bool:
+    try:
+        return (await scope_of(requester.session, requester.purpose, account, wait=False)).has_all_general
+    except Refused as refusal:
+        if not is_node_error(refusal):
+            raise
+        return False
 
 
 async def link_warnings(gate: Gate, requester: FhirRequester, *charts: OpenChart) -> list[dict[str, Any]]:
     """Return `link_notices` as the outcome entry of a searchset Bundle, or an empty list."""
-    return warnings_of(await readable_links(gate, requester, *charts))
+    return _outcome_entries(await link_notices(gate, requester, *charts))

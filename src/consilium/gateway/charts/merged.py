@@ -1,42 +1,97 @@
-"""Show the charts of accounts that staff have merged as one chart. Each account is opened under its own consent."""
+"""Show a person's merged and linked accounts as one chart. Each account is opened under its own access decision."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.client.linking.person import accounts_of
+from consilium.formats.fhir.values import parts
+from consilium.gateway.charts.assembly import ORIGIN, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.gate import Gate
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_node_error
 
 NOT_OPENED: Final = frozenset(
     {"gateway.denied", "gateway.ended", "gateway.reason_required", "gateway.unreachable"}
 )
-"""The errors after which a result names a merged account instead of including its records."""
+"""The errors after which a result names an account instead of including its records."""
+_SHOWN_UNDER: Final = "shownUnder"
+"""The part of the origin extension that names the account under which another account's record was served."""
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 
 
-async def with_merged(
+async def other_accounts(gate: Gate, requester: FhirRequester, account: bytes) -> list[bytes]:
+    """Return the person's other accounts. A patient authorises her own application for one account at a time."""
+    if requester.is_patient_app or is_foreign(account):
+        return []
+    return list((await gate.person(account, requester)).accounts[1:])
+
+
+async def for_whole_person(gate: Gate, requester: FhirRequester) -> FhirRequester:
+    """Extend a clinician's launch to the accounts that the launch patient has now."""
+    if requester.patient is None:
+        return requester
+    try:
+        accounts = await other_accounts(gate, requester, requester.patient)
+    except Refused as refusal:
+        if not is_node_error(refusal):
+            raise
+        accounts = []  # The queue accepts the launch patient's records while the node is down.
+    return replace(requester, other_accounts=frozenset(accounts))
+
+
+async def open_other_accounts(
+    gate: Gate,
+    requester: FhirRequester,
+    patient: bytes,
+    open_account: Callable[[FhirRequester, bytes], Awaitable[None]],
+) -> None:
+    """Call `open_account` for each of the person's other accounts, and skip those that refuse the requester.
+
+    Opening an account can reveal further links. No request is made that the ledger would refuse.
+    """
+
+    async def visit(account: bytes) -> list[bytes] | None:
+        if account != patient:
+            try:
+                if await gate.hidden_patients(requester, [account]):
+                    return None
+                reader = await for_whole_person(gate, requester)
+                await open_account(replace(reader, automated=True, permitted_only=True), account)
+            except Refused as refusal:
+                if refusal.code not in NOT_OPENED:
+                    raise
+                return None
+        return await other_accounts(gate, requester, account)
+
+    await accounts_of(patient, visit)
+
+
+async def with_other_accounts(
     charts: Charts, gate: Gate, requester: FhirRequester, chart: OpenChart
 ) -> list[OpenChart]:
-    """Return a chart, followed by the charts of the merged accounts that the requester may read."""
+    """Return a chart, followed by the charts of the person's other accounts that the requester may read."""
     opened_charts = [chart]
-    for account in await gate.joined_accounts(requester, chart.patient):
-        try:
-            opened_charts.append(
-                await charts.open(replace(requester, automated=True, permitted_only=True), account)
-            )
-        except Refused as refusal:
-            if refusal.code not in NOT_OPENED:
-                raise
+
+    async def open_account(reader: FhirRequester, account: bytes) -> None:
+        opened_charts.append(await charts.open(reader, account))
+
+    await open_other_accounts(gate, requester, chart.patient, open_account)
     return opened_charts
+
+
+async def as_one_chart(charts: Sequence[OpenChart]) -> OpenChart:
+    """Join a person's charts so that every record refers to the first chart's Patient."""
+    return charts[0] if len(charts) == 1 else await asyncio.to_thread(joined, charts, has_one_subject=True)
 
 
 async def without_blocked(gate: Gate, requester: FhirRequester, chart: OpenChart) -> OpenChart:
@@ -62,15 +117,15 @@ async def without_blocked(gate: Gate, requester: FhirRequester, chart: OpenChart
 def joined(charts: Sequence[OpenChart], *, has_one_subject: bool = False) -> OpenChart:
     """Add the records of the other charts to the first, which supplies the Patient.
 
-    A document needs `has_one_subject`, which makes the added records refer to the first chart's Patient.
+    `has_one_subject` makes the added records refer to the first chart's Patient.
     """
     first_chart, *other_charts = charts
     if not other_charts:
         return first_chart
     added_entries = [
-        _about(entry, first_chart.patient) if has_one_subject else entry
+        entry
         for chart in other_charts
-        for entry in chart
+        for entry in (_entries_under(chart, first_chart.patient) if has_one_subject else chart)
         if entry.type != "Patient"
     ]
     return OpenChart(
@@ -85,9 +140,33 @@ def joined(charts: Sequence[OpenChart], *, has_one_subject: bool = False) -> Ope
     )
 
 
-def _about(entry: Entry, patient: bytes) -> Entry:
+def _entries_under(chart: OpenChart, patient: bytes) -> list[Entry]:
+    entries: list[Entry] | None = chart.index.get((_SHOWN_UNDER, patient))
+    if entries is None:
+        entries = chart.index[_SHOWN_UNDER, patient] = [shown_under(entry, patient) for entry in chart]
+    return entries
+
+
+def shown_under(entry: Entry, patient: bytes | None) -> Entry:
+    """Make another account's resource refer to `patient`. The gate still checks it against its own account."""
+    if patient is None or entry.patient in (patient, b"") or entry.type in ("Patient", "Binary"):
+        return entry
     old_reference, new_reference = (
         f'"Patient/{account.hex()}"'.encode() for account in (entry.patient, patient)
     )
     body = (entry.body or _encoder.encode(entry.resource)).replace(old_reference, new_reference)
-    return replace(entry, body=body, resource=_decoder.decode(body))
+    resource = _decoder.decode(body)
+    for origin in _origins(resource):
+        origin["extension"].append({"url": _SHOWN_UNDER, "valueString": patient.hex()})
+    return replace(entry, body=_encoder.encode(resource), resource=resource)
+
+
+def was_shown_under(resource: Mapping[str, Any], patient: bytes) -> bool:
+    """Return whether a client's copy of a resource names `patient` only because of `shown_under`."""
+    marker = {"url": _SHOWN_UNDER, "valueString": patient.hex()}
+    return any(marker in origin.get("extension", ()) for origin in _origins(resource))
+
+
+def _origins(resource: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    extensions = parts(resource.get("meta", {}).get("extension"))
+    return [extension for extension in extensions if extension.get("url") == ORIGIN]

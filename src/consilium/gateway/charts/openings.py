@@ -95,6 +95,7 @@ class WantedRecords:
     named_compartments: Collection[bytes]
     fallback_compartments: Sequence[bytes]
     permitted_compartments: frozenset[bytes] = frozenset()
+    grantors: frozenset[bytes] = frozenset()
 
 
 class Opening:
@@ -113,6 +114,7 @@ class Opening:
         on_progress: Callable[[bytes], None],
     ) -> None:
         self.parties: Final = (patient, requester.session.identity, institution)
+        self.grantors: set[bytes] = set()
         self.is_attended = False
         self._requester = requester
         self._patient = patient
@@ -448,6 +450,7 @@ class Openings:
         opening = self._openings[key] = earlier_opening or Opening(
             requester, patient, institution, self._custodians, self._clock_ms(), self.on_progress
         )
+        opening.grantors.update(wanted.grantors)
         try:
             return await _read_with_listings(opening, requester, wanted)
         finally:
@@ -470,8 +473,8 @@ class Openings:
         self._close(lambda opening: opening.until_ms <= now_ms)
 
     def close_of(self, ledger_id: bytes, *, erased: bool) -> None:
-        """Discard the openings of a patient, reader or institution."""
-        self._close(lambda opening: ledger_id in opening.parties)
+        """Discard the openings of a patient, reader, institution or grantor."""
+        self._close(lambda opening: ledger_id in opening.parties or ledger_id in opening.grantors)
 
     def close_others(self) -> None:
         """Discard all openings."""

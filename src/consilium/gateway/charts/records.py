@@ -390,7 +390,7 @@ class ChartReader:
             task.requester,
             task.patient,
             task.institution,
-            WantedRecords(lines, named_compartments, compartments, task.scope.permitted),
+            WantedRecords(lines, named_compartments, compartments, task.scope.permitted, task.scope.grantors),
         )
 
 

@@ -104,6 +104,7 @@ class FhirRequester:
         permitted_only: Whether opening a chart requests nothing that the ledger would refuse.
         stated_reason: The request's `Access-Reason` header, not yet decoded.
         subscription_reason: In strict mode, the reason of the subscription for which the chart is read.
+        other_accounts: The launch patient's merged and linked accounts, which a clinician's token also covers.
     """
 
     session: Session
@@ -127,6 +128,7 @@ class FhirRequester:
     permitted_only: bool = False
     stated_reason: str = field(default="", repr=False)
     subscription_reason: str = field(default="", repr=False)
+    other_accounts: frozenset[bytes] = frozenset()
 
     def for_excerpt(self, *resource_types: str) -> FhirRequester:
         """Return this requester for a row of a list, which needs only these types and the Patient."""

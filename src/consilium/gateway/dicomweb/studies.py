@@ -14,7 +14,7 @@ from consilium.formats.dicom import attributes as tags
 from consilium.formats.dicom.layout import batches_of, uid_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.merged import joined, with_merged, without_blocked
+from consilium.gateway.charts.merged import joined, with_other_accounts, without_blocked
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.dicomweb.batches import BatchReader, StoredInstance
@@ -65,7 +65,7 @@ class Studies:
     batches: BatchReader
 
     async def chart(self, requester: FhirRequester, patient: bytes, study_uid: str = "") -> OpenChart:
-        """Open a chart with its merged accounts, after recording the waiting files of one study or of all."""
+        """Open a chart with the person's other accounts, after recording the waiting files of one study or of all."""
         # This query comes first, because the background job may record the files while the chart opens.
         parts = await self.services.database.query(self.store.waiting_parts, patient)
         chart = await self._open(requester, patient)
@@ -82,8 +82,10 @@ class Studies:
     async def _open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         charts, gate = self.services.senders.writes.charts, self.services.gate
         requester = requester.for_excerpt("ImagingStudy")
-        merged_charts = await with_merged(charts, gate, requester, await charts.open(requester, patient))
-        return joined([await without_blocked(gate, requester, chart) for chart in merged_charts])
+        person_charts = await with_other_accounts(
+            charts, gate, requester, await charts.open(requester, patient)
+        )
+        return joined([await without_blocked(gate, requester, chart) for chart in person_charts])
 
     async def named_patients(self, request: web.Request, requester: FhirRequester) -> list[bytes] | None:
         """Return the accounts (at most one) that match the query or the token, or None if neither names a patient."""

@@ -10,13 +10,15 @@ from typing import Final, Protocol
 from consilium.appkit.policy.access import UNLIMITED, access_of
 from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.roles import CLINICIAN
+from consilium.client.linking.document import VerifiedLink
+from consilium.client.linking.person import AccountGraph, Person
 from consilium.database import staff_merges
 from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
 from consilium.gateway.gate.role_limits import RolePolicy, is_staff, limited_to
-from consilium.gateway.gate.token_limits import covered_patients, covers_patient, may_read
+from consilium.gateway.gate.token_limits import covered_patients, may_read
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
@@ -140,11 +142,13 @@ class Gate:
             for resource_type in {disclosure.type for disclosure in disclosures}
             if may_read(requester, resource_type) or (is_search and requester.scopes.may("s", resource_type))
         }
+        accounts = {disclosure.patient for disclosure in disclosures if disclosure.patient}
+        covered_accounts = set(await self._covered_accounts(requester, accounts))
         withheld_disclosures = {
             disclosure
             for disclosure in disclosures
             if disclosure.type not in readable_types
-            or (disclosure.patient and not covers_patient(requester, disclosure.patient))
+            or (disclosure.patient and disclosure.patient not in covered_accounts)
         }
         if requester.scopes.restrictions:
             withheld_disclosures |= {
@@ -186,6 +190,48 @@ class Gate:
         limits = await self._limits(requester, patients)
         return {patient for patient, limit in limits.items() if limit.is_personal}
 
+    async def account_graph(self, accounts: Collection[bytes]) -> AccountGraph:
+        """Return the merges and links around these accounts. Raises Refused `rpc.*` or `database.*`."""
+        if self._ledger is None:
+            return AccountGraph()
+        return await self._ledger.people.graph([account for account in accounts if not is_foreign(account)])
+
+    async def add_link(self, link: VerifiedLink) -> None:
+        """Store a link that a read has found."""
+        if self._ledger is not None:
+            await self._ledger.add_link(link)
+
+    async def person(self, account: bytes, requester: FhirRequester | None = None) -> Person:
+        """Return the person who has an account, as `persons` does."""
+        return (await self.persons([account], requester))[account]
+
+    async def persons(
+        self, accounts: Collection[bytes], requester: FhirRequester | None = None
+    ) -> dict[bytes, Person]:
+        """Return the person of each account. If the requester is a patient's application, it sees no merge."""
+        graph = await self.account_graph(accounts)
+        if requester is not None and requester.is_patient_app:
+            graph = graph.without_merges()
+        return {account: graph.person(account) for account in accounts}
+
+    async def readable(self, requester: FhirRequester, person: Person) -> list[bytes]:
+        """Return the accounts that the requester's chart of a person may include, in the order of `person.accounts`.
+
+        This grants nothing, because the caller must still open each account under its own decision.
+        """
+        accounts = await self._covered_accounts(requester, person.accounts)
+        hidden_accounts = await self.hidden_patients(requester, accounts)
+        return [account for account in accounts if account not in hidden_accounts]
+
+    async def _covered_accounts(self, requester: FhirRequester, accounts: Collection[bytes]) -> list[bytes]:
+        """Return the accounts that a token covers. A clinician's launch covers the person, and a patient's own
+        application covers only the account that she has authorised.
+        """
+        if requester.patient is None or requester.is_patient_app or set(accounts) <= {requester.patient}:
+            return covered_patients(requester, accounts)
+        launch_accounts = (await self.person(requester.patient)).accounts
+        return [account for account in accounts if account in launch_accounts]
+
     async def linked_accounts(self, account: bytes) -> set[bytes]:
         """Return the accounts that the gate knows to be linked or merged with this one."""
         return set() if self._ledger is None else await self._ledger.linked_accounts(account)
@@ -213,21 +259,12 @@ class Gate:
             return set(accounts)
         return staff_merges.one_per_patient(accounts, await self._ledger.merged_patients(accounts))
 
-    async def merged_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
-        """Return the accounts that staff have merged with this one."""
-        patient = (await self.merged_patients(requester, [account])).get(account)
-        return [other for other in patient.accounts if other != account] if patient else []
-
-    async def joined_accounts(self, requester: FhirRequester, account: bytes) -> list[bytes]:
-        """Return the merged accounts that the token covers, and that do not hide themselves from the requester."""
-        accounts = covered_patients(requester, await self.merged_accounts(requester, account))
-        hidden_accounts = await self.hidden_patients(requester, accounts) if accounts else set()
-        return [other for other in accounts if other not in hidden_accounts]
-
     async def merged_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
         """Return the requester's limit for an account if another account's block withholds some of its records."""
-        has_links = self._ledger is not None and self._ledger.has_links(account)
-        if not has_links and not await self.merged_accounts(requester, account):
+        if self._ledger is None or is_foreign(account):
+            return None
+        graph = await self._ledger.people.stored_graph([account])
+        if not graph.links and not graph.merged:
             return None
         limit = (await self._limits(requester, [account], may_be_unknown=True)).get(account)
         return limit if limit is not None and (limit.merged_block or limit.institution_block) else None

@@ -19,18 +19,18 @@ from consilium.appkit.policy.access import DENIED
 from consilium.appkit.policy.licences import Licence, licence_of
 from consilium.client.certified_state import CertifiedState, judge_all, judge_in_rounds
 from consilium.client.events import wait_until_visible
-from consilium.client.linking.document import VerifiedLink, is_active
-from consilium.client.linking.person import accounts_of
+from consilium.client.linking.blocks import Extent, blocked_extent
+from consilium.client.linking.document import VerifiedLink
+from consilium.client.linking.person import AccountGraph
 from consilium.client.session import Session
 from consilium.contracts.access.consent import EVERYBODY, GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments, has_personal_denials
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
-from consilium.database import Database, staff_merges
+from consilium.database import Database, people, staff_merges
+from consilium.database.people import People
 from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.gate.linked_blocks import KnownLinks, is_blocked_through
-from consilium.gateway.gate.merged_blocks import Extent, blocked_extent
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.runtime.clock import monotonic_s
@@ -59,9 +59,8 @@ class Limit(NamedTuple):
         denied: The patient's compartments that are denied to the requester by name.
         is_general_denied: Whether they include the general one, which has the patient's name.
         licence: The result of a lookup of the requester's licence.
-        merged_block: What a merged account denies to the requester by name.
-        institution_block: What a merged account denies to the institution. It covers only other authors' records.
-            If the institution itself is the requester, a linked account's block counts too.
+        merged_block: What another account denies to the requester by name.
+        institution_block: What another account denies to the institution. It covers only other authors' records.
     """
 
     code: str = ""
@@ -93,19 +92,19 @@ class _Result(NamedTuple):
 
 class LedgerLimits:
     """Looks up access restrictions, such as suspensions and denials, at the institution's node. It is an
-    `EvictionListener` of the chart cache. Without a `database`, it knows no merges. The constructor blocks.
+    `EvictionListener` of the chart cache. Without a `database`, it knows no merges or links. The constructor blocks.
     """
 
     has_others: Final = False
 
     def __init__(self, institution: Session, database: Database | None = None) -> None:
         if database is not None:
-            database.prepare(staff_merges.SCHEMA)
+            database.prepare(people.SCHEMA)
         self._database = database
         self._institution = institution
         self._rpc = institution.rpc
         self._results: OrderedDict[tuple[object, bytes], _Result] = OrderedDict()
-        self._links = KnownLinks()
+        self.people: Final = People(institution, database)
         self._last_event_s: dict[bytes, float] = {}
         """The time of the last recent event about each identity."""
         self._running_lookups: dict[object, asyncio.Event] = {}
@@ -146,30 +145,15 @@ class LedgerLimits:
         """
         return await self._limits(requester, patients, partial(self._look_up_patients, requester))
 
-    def add_link(self, link: VerifiedLink) -> None:
-        """Apply each of two linked accounts' blocks to the other from now on."""
-        if self._links.add(link):
-            for account in link.link.accounts:
+    async def add_link(self, link: VerifiedLink) -> None:
+        """Store a link, and apply the blocks of each of the person's accounts to the others from now on."""
+        if await self.people.add_link(link.link, is_active=link.stands):
+            for account in (await self.people.of(link.other)).accounts:
                 self.close_of(account)
 
-    def has_links(self, account: bytes) -> bool:
-        """Return whether the gateway has seen a link of this account, which may have been withdrawn since."""
-        return bool(self._links.of(account))
-
     async def linked_accounts(self, account: bytes) -> set[bytes]:
-        """Return the person's other accounts: those that staff have merged with this one, and those whose link to any
-        of them the gateway has seen, unless it has been withdrawn since.
-        """
-
-        async def neighbours(member: bytes) -> list[bytes]:
-            links, patient = self._links.of(member), (await self.merged_patients([member])).get(member)
-            states = await judge_all(self._rpc.states, [partial(is_active, link=link) for link in links])
-            return [
-                *(patient.accounts if patient else ()),
-                *(link.other(member) for link in compress(links, states)),
-            ]
-
-        return set((await accounts_of(account, neighbours)).accounts[1:])
+        """Return the person's other accounts, both merged and linked."""
+        return set((await self.people.of(account)).accounts[1:])
 
     async def merged_patients(self, accounts: Collection[bytes]) -> dict[bytes, MergedPatient]:
         """Return the patient of each account that has a merge in effect. The caller must not change the result."""
@@ -229,26 +213,25 @@ class LedgerLimits:
         ]
         state_values = await self._rpc.states(keys)
         entries, time_ms = dict(zip(keys, state_values, strict=True)), self._institution.clock_ms
-        merged_patients = {} if requester.is_patient_app else await self.merged_patients(patients)
-        if any(state_values) or merged_patients or any(map(self._links.of, patients)):
+        graph = await self.people.graph(patients)
+        if requester.is_patient_app:
+            graph = graph.without_merges()
+        if any(state_values) or graph.merged or graph.active_links:
             time_ms = max(time_ms, await self._institution.tip_ms())
         limits = []
         for patient in patients:
             rule = partial(_patient_limit, requester, patient, time_ms)
             limit = await judge_in_rounds(self._rpc.states, rule, entries)
-            if not limit.hides_patient:
-                merged_accounts = merged_patients[patient].accounts if patient in merged_patients else ()
-                other_accounts = [account for account in merged_accounts if account != patient]
-                if other_accounts or self.has_links(patient):
-                    rule = partial(self._add_other_blocks, limit, other_accounts, requester, patient, time_ms)
-                    limit = await judge_in_rounds(self._rpc.states, rule, entries)
+            if not limit.hides_patient and graph.other_accounts(patient):
+                rule = partial(self._add_other_blocks, limit, graph, requester, patient, time_ms)
+                limit = await judge_in_rounds(self._rpc.states, rule, entries)
             limits.append(limit)
         return limits
 
     def _add_other_blocks(
         self,
         limit: Limit,
-        merged_accounts: Collection[bytes],
+        graph: AccountGraph,
         requester: FhirRequester,
         patient: bytes,
         time_ms: int,
@@ -257,11 +240,9 @@ class LedgerLimits:
         """Add the blocks in the patient's linked and merged accounts to the limit that this account sets."""
         reader = requester.session.identity
         reader_block, institution_block = (
-            blocked_extent(party, merged_accounts, requester, patient, time_ms, state)
+            blocked_extent(party, graph, reader, requester.purpose, patient, time_ms, state)
             for party in (reader, self._institution.identity)
         )
-        if is_blocked_through(self._links.of(patient), requester, patient, time_ms, state):
-            reader_block = Extent.ALL
         if reader_block and not has_personal_denials(reader, state):
             return limit._replace(institution_block=max(reader_block, institution_block))
         if reader_block == Extent.ALL:

@@ -58,7 +58,7 @@ def require_any_read_scope(requester: FhirRequester) -> None:
 
 def covers_patient(requester: FhirRequester, patient: bytes | None) -> bool:
     """Return whether the token is for this patient or for all patients."""
-    return requester.patient in (None, patient)
+    return requester.patient in (None, patient) or patient in requester.other_accounts
 
 
 def covered_patients(requester: FhirRequester, patients: Iterable[bytes]) -> list[bytes]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from consilium.client.events import wait_until_visible
+from consilium.client.linking import document
 from consilium.client.operations.charts import access
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -18,12 +20,14 @@ from consilium.database.inbox import Check, Item
 from consilium.formats.fhir.orders import critical_flag
 from consilium.gateway.audit.events import EXPORT, Activity, activity_events
 from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.prediction import AccessPredictor
 from consilium.gateway.charts.records import ChartReader
 from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
+from consilium.gateway.inbox import link_search
 from consilium.gateway.inbox.delivery import WRITER, Audience, NewRecord, Reading, answers, named_orders
 from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.inbox.visibility import ANY_TYPE, roles_allow
@@ -32,6 +36,8 @@ from consilium.runtime.clock import wall_ms
 
 ORDERER_WAIT_MS_MAX: Final = 5 * 60_000
 """How long the writer of a critical result waits for the orderer's receipt, which normally comes within seconds."""
+LINK_SEARCH_TIMEOUT_S: Final = 20.0
+"""A search for links delays new records for at most this long."""
 REPORT_RECORDS_MAX: Final = 200
 """The writer also reads the rest of a bundle of at most this size, to find the report that names the order."""
 
@@ -98,7 +104,7 @@ def new_records(lines: Mapping[bytes, RecordLine], record_ids: Collection[bytes]
 
 
 class NoticeReader:
-    """Makes and logs the reads of notices. `institution` is the institution's session."""
+    """Makes and logs the reads of notices. `institution` is the institution's session. The constructor blocks."""
 
     def __init__(
         self,
@@ -119,11 +125,74 @@ class NoticeReader:
         self._charts = charts
         self._trail = trail
         self._orderer_wait_ms = min(escalation_ms, ORDERER_WAIT_MS_MAX)
+        link_search.queue_backlog(database, lambda: institution.clock_ms)
 
     async def situation(self, patient: bytes, checks: Sequence[Check]) -> Situation:
-        """Look up a patient's followers, items and records."""
+        """Look up a patient's followers, items and records, after searching a newly followed account for links."""
+        situation = await self._load_situation(patient, checks)
+        audiences = [
+            audience
+            for audience in audiences_of(situation)
+            if any(follower.follows_chart for follower in audience.followers)
+        ]
+        if not audiences or await self._database.query(link_search.is_finished, self._database, patient):
+            return situation
+        has_news = any(check.name != link_search.CHECK_NAME for check in checks)
+        try:
+            async with asyncio.timeout(LINK_SEARCH_TIMEOUT_S if has_news else None):
+                if await self._search_for_links(situation, audiences):
+                    await self._database.run(link_search.finish, self._database, patient)
+        except (Refused, TimeoutError):
+            if (
+                not has_news
+            ):  # An unreachable old record must not hold back a result. The next check searches again.
+                raise
+        return await self._load_situation(patient, checks)
+
+    async def _search_for_links(self, situation: Situation, audiences: Sequence[Audience]) -> bool:
+        """Store the links among an account's earlier records. Return False if no follower may read them yet."""
+        lines, patient = list(situation.lines.values()), situation.patient
+        record_ids = {line.record for line in lines if link_search.could_be_link(line, situation.general)}
+        record_ids.difference_update(self._new_ids(situation, audiences[0]))
+        if not record_ids:
+            return True
+        for audience in audiences:
+            async for candidate in self._roster.readers(audience.clinician, audience.team):
+                readable_ids = await self._readable(candidate, situation, record_ids)
+                scope = await scope_of(candidate.session, TREATMENT, patient, wait=False)
+                if readable_ids == record_ids or (readable_ids and scope.has_all_general):
+                    requester = await self._roster.signing(candidate)
+                    entries = await self._charts.read_some(
+                        requester, patient, self._institution.identity, lines, readable_ids
+                    )
+                    await self._log(requester, situation, entries)
+                    await self._store_links(patient, entries)
+                    return True
+        return False
+
+    async def _store_links(self, patient: bytes, entries: Mapping[bytes, Entry]) -> bool:
+        """Store the links among some records, and return whether they have given the person another account."""
+        session, has_new_account = self._institution, False
+
+        def queue_search(account: bytes) -> None:
+            with self._database.write() as transaction:
+                link_search.queue(transaction, account, session.clock_ms)
+
+        for record_id, entry in entries.items():
+            if entry.type == document.HEADER.resource_type and (
+                link := await document.verified_link_in(session, record_id, document.HEADER, entry.original)
+            ):
+                known_accounts = (await self._gate.person(patient)).accounts
+                await self._gate.add_link(link)
+                for account in (await self._gate.person(patient)).accounts:
+                    if account not in known_accounts:
+                        await self._database.run(queue_search, account)
+                        has_new_account = True
+        return has_new_account
+
+    async def _load_situation(self, patient: bytes, checks: Sequence[Check]) -> Situation:
         session = self._institution
-        accounts = [patient, *await self._gate.linked_accounts(patient)]
+        accounts = (await self._gate.person(patient)).accounts
         lines = {line.record: line for line in await records_of(session.rpc, patient)}
         await wait_until_visible(session.rpc)  # An uncertified record would look forbidden.
         general = (await scope_of(session, TREATMENT, patient, wait=False)).general
@@ -171,6 +240,8 @@ class NoticeReader:
                     requester, situation.patient, institution, list(lines.values()), readable_ids
                 )
                 await self._log(requester, situation, entries)
+                if await self._store_links(situation.patient, entries):
+                    return await self.read(situation, audience)  # The other account may block this reader.
                 return replace(reading, entries=entries, reader=requester.session.identity)
         return reading
 

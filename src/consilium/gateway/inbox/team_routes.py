@@ -25,6 +25,7 @@ from consilium.database.following import Follower
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.inbox import link_search
 from consilium.gateway.inbox.routes import is_clinician
 from consilium.gateway.inbox.views import Named
 from consilium.gateway.inbox.visibility import roles_allow
@@ -126,6 +127,8 @@ class TeamRoutes:
                 if follower.team and follower.team not in inbox.teams(transaction):
                     raise Refused("gateway.bad_request", "team: expected the id of one of the teams")
                 following.start(transaction, follower)
+                for account in accounts:
+                    link_search.queue(transaction, account, follower.since_ms)
 
     async def _accounts(self, request: web.Request, requester: FhirRequester) -> list[bytes]:
         """Return the accounts of the request's patient, if the requester may open her chart."""

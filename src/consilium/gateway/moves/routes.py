@@ -25,7 +25,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.records.records import RECORDS
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.merged import with_merged
+from consilium.gateway.charts.merged import with_other_accounts
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.ihe.wiring import ExchangeProfiles
@@ -112,7 +112,7 @@ class RecordMoves:
         if not await self._directory.findable(requester, [patient]):
             raise Refused("gateway.denied")
         chart = await self._writes.open(requester, patient)
-        for account_chart in await with_merged(self._writes, request.app[GATE], requester, chart):
+        for account_chart in await with_other_accounts(self._writes, request.app[GATE], requester, chart):
             versions = chain(account_chart, *account_chart.older.values())
             if any(version.record.hex() == record_id for version in versions):
                 chart = account_chart

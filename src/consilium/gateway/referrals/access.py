@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.linking.blocks import Extent
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
@@ -24,7 +25,6 @@ from consilium.database import DatabaseTransaction, referrals
 from consilium.database.referrals import Need, Referral
 from consilium.gateway.consent.schema import PROPOSALS, save_proposal
 from consilium.gateway.core.requester import TREATMENT
-from consilium.gateway.gate.merged_blocks import Extent
 
 CONSENT_MS: Final = 365 * DAY_MS
 """The proposed consent lasts through a waiting list. The patient can choose a shorter time."""

@@ -12,11 +12,13 @@ from msgspec.structs import replace
 
 from consilium.appkit import deaths
 from consilium.client import notifications
+from consilium.client.certified_state import judge_in_rounds
+from consilium.client.linking.blocks import blocked_extent
 from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import RESTRICTED
-from consilium.database import DatabaseTransaction, following, member_notices, referrals, staff_merges
+from consilium.database import DatabaseTransaction, following, member_notices, people, referrals
 from consilium.database.referrals import Need, Referral
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.orders import order_numbers_of
@@ -137,6 +139,19 @@ class Refresher:
         scope = await access.scope_for(self._session, self._session.identity, patient)
         limit = await self._services.gate.merged_limit(self._requester, patient)
         return scope if limit is None else access.with_block(scope, limit.institution_block)
+
+    async def _peer_scope(self, peer: bytes, patient: bytes) -> Scope:
+        """Predict what the other party may read, with the blocks in the accounts that it may not know."""
+        scope = await access.scope_for(self._session, peer, patient)
+        graph = await self._services.gate.account_graph([patient])
+        if not graph.other_accounts(patient):
+            return scope
+        purpose, time_ms = self._requester.purpose, max(self._session.clock_ms, await self._session.tip_ms())
+        extent = await judge_in_rounds(
+            self._session.rpc.states,
+            lambda state: blocked_extent(peer, graph, peer, purpose, patient, time_ms, state),
+        )
+        return access.with_block(scope, extent)
 
     async def _read(
         self, referral: Referral, histories: Sequence[Sequence[RecordLine]], scope: Scope, strays: set[bytes]
@@ -260,7 +275,7 @@ class Refresher:
         ]
         if referral.peer == own_id or progress is None:
             return _Look(referral, tuple(line.record for line in own_lines))
-        peer_scope = await access.scope_for(self._session, referral.peer, patient)
+        peer_scope = await self._peer_scope(referral.peer, patient)
         current = access.compartments_of([line for line in own_lines if line.later is None])
         request_lines = [line for line in own_lines if line.record == progress.request.record]
         is_waiting, needs = not all(map(peer_scope.permits, request_lines)), list[Need]()
@@ -284,7 +299,7 @@ class Refresher:
 
     def _is_stopped(self, patient: bytes) -> bool:
         with self._database.read() as transaction:
-            accounts = staff_merges.patient_of(transaction, patient).accounts
+            accounts = people.person_in(transaction, patient).accounts
             return following.stopped_ms(transaction, accounts) is not None
 
     def _is_older(self, referral: Referral, duration_ms: int) -> bool:

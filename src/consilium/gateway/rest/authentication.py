@@ -13,6 +13,7 @@ from aiohttp import hdrs, web
 from consilium.appkit.policy.access import DENIED
 from consilium.appkit.policy.operations import ACTIONS, OperationClass
 from consilium.appkit.policy.roles import ANY
+from consilium.gateway.charts.merged import for_whole_person
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, REASON_HEADER, for_purpose
 from consilium.gateway.core.requester import PORTAL, FhirRequester
@@ -59,7 +60,7 @@ async def admit_requester(request: web.Request, token_requester: FhirRequester) 
     requester = await apply_roles(request, requester, keeps_purpose=requester is not token_requester)
     if stated_reason := request.headers.get(REASON_HEADER):
         requester = replace(requester, stated_reason=stated_reason)
-    request[ADMITTED] = requester
+    request[ADMITTED] = requester = await for_whole_person(request.app[GATE], requester)
     request[OUTCOME_AS_TAG] = requester.outcome_as_tag
     senders = request.app.get(SENDERS)
     # A write may create the sender's first local id, so it skips the `has_own_ids` check.

@@ -11,11 +11,12 @@ from typing import Final
 import structlog
 from aiohttp import hdrs, web
 
+from consilium.gateway.charts.locating import not_found_error
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate import disclosures
 from consilium.gateway.gate.gate import Gate
-from consilium.gateway.rest.addresses import route_of
+from consilium.gateway.rest.addresses import ROOT, route_of
 from consilium.gateway.rest.responses import PRIVATE
 from consilium.ledger.errors import Refused
 
@@ -91,6 +92,14 @@ async def gate_middleware(
     ):
         return response
     if is_read_request:
+        resource_type = (
+            "Binary" if request.path.startswith(f"{ROOT}/Binary/") else request.match_info.get("type")
+        )
+        if not is_search and resource_type and resource_type != "Patient":
+            request_facts.report_refusal(
+                disclosure.patient for disclosure in declared_resources if disclosure.patient
+            )
+            raise not_found_error(resource_type, request.match_info["id"])
         raise Refused("gateway.denied")
     retained_headers: dict[str, str] = {
         name: response.headers[name] for name in (hdrs.ETAG, hdrs.LOCATION) if name in response.headers

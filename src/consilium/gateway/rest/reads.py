@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -23,7 +24,12 @@ from consilium.formats import strict
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import link_warnings
-from consilium.gateway.charts.merged import joined, with_merged
+from consilium.gateway.charts.locating import not_found_error, open_by_resource_ids
+from consilium.gateway.charts.merged import (
+    as_one_chart,
+    shown_under,
+    with_other_accounts,
+)
 from consilium.gateway.charts.pressures import halves_of, panel_id
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PREFIX, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
@@ -121,15 +127,16 @@ class _Reader:
                 ):  # This is an upload's Location.
                     return await _binary_response(request, requester, entry)
                 return await _resource_response(request, entry)
-        raise _not_found_error(resource_type, request.match_info["id"])
+        raise not_found_error(resource_type, request.match_info["id"])
 
     async def history(self, request: web.Request) -> web.StreamResponse:
         requester = await authenticate_request(request, self._token_resolver)
         require_scope(requester, "r", request.match_info["type"])
         parameters = await read_parameters(request, history.PARAMETERS)
-        return await fhir_response(
-            request, history.bundle(request, parameters, await self._versions(request, requester))
-        )
+        versions = [
+            shown_under(entry, requester.patient) for entry in await self._versions(request, requester)
+        ]
+        return await fhir_response(request, history.bundle(request, parameters, versions))
 
     async def everything(self, request: web.Request) -> web.StreamResponse:
         requester = await authenticate_request(request, self._token_resolver)
@@ -143,8 +150,8 @@ class _Reader:
         )
         charts = charts_of(request, self._charts)
         chart = await charts.open(reader, chart_of(request.match_info["id"]))
-        person_charts = await with_merged(charts, request.app[GATE], reader, chart)
-        chart = joined(person_charts)
+        person_charts = await with_other_accounts(charts, request.app[GATE], reader, chart)
+        chart = await as_one_chart(person_charts)
         base = base_of(request)
         filtered_entries = await asyncio.to_thread(
             lambda: list(_filter_entries(chart, parameters))
@@ -181,7 +188,7 @@ class _Reader:
         written_charts = (
             [] if patient is None else await charts_of(request, self._charts).open_many(requester, [patient])
         )
-        for chart in written_charts or await self._candidate_charts(requester, "Binary", record_hex):
+        for chart in written_charts or await self._candidate_charts(request, requester, "Binary", record_hex):
             if versions := chart.versions("Binary", binary_id):
                 request_facts.report(patients=[chart.patient])
                 require_scope(requester, "r", "Binary")
@@ -215,19 +222,20 @@ class _Reader:
         def has_record(chart: OpenChart) -> bool:
             return bool(provenances.versions(chart, provenance_id))
 
-        patient = requester.patient
-        if patient is None:
-            open_charts = await opened_anywhere(self._charts, requester, has_record)
-            patient = next((open_chart.patient for open_chart in open_charts if has_record(open_chart)), None)
-        if patient is None and senders is not None:
+        for chart in await self._charts_with(request, requester, provenance_id, has_record):
+            if versions := provenances.versions(chart, provenance_id):
+                return versions
+        patient = None
+        if senders is not None:
             patient = await senders.writes.patient_of(
                 requester, PROVENANCE, provenance_id.removeprefix(PREFIX)
             )
-        if patient is not None:
-            chart = await charts_of(request, self._charts).open(requester, patient)
+        for chart in (
+            await charts_of(request, self._charts).open_many(requester, [patient]) if patient else ()
+        ):
             if versions := provenances.versions(chart, provenance_id):
                 return versions
-        raise _not_found_error(PROVENANCE, provenance_id)
+        raise not_found_error(PROVENANCE, provenance_id)
 
     async def _versions(self, request: web.Request, requester: FhirRequester) -> list[Entry]:
         """Return all readable versions of the requested resource, newest first. There is at least one."""
@@ -237,16 +245,25 @@ class _Reader:
         if resource_type == "Organization" and resource_id in self._organizations:
             return [self._organizations[resource_id]]
         senders = request.app.get(SENDERS)
+        if resource_type == "Patient" and not any(
+            chart.patient.hex() == resource_id for chart in self._charts.opened(requester)
+        ):  # Another author's Patient has the id of its record, and not that of the account.
+            with suppress(Refused):  # Opening the id as an account reports the error.
+                for chart in await open_by_resource_ids(
+                    self._charts, request.app[GATE], requester, [resource_id]
+                ):
+                    if versions := chart.versions(resource_type, resource_id):
+                        return versions
         if senders is not None and (
             versions := await senders.writes.versions(requester, resource_type, resource_id)
         ):
             return versions
-        for chart in await self._candidate_charts(requester, resource_type, resource_id):
+        for chart in await self._candidate_charts(request, requester, resource_type, resource_id):
             if versions := chart.versions(resource_type, resource_id):
                 request_facts.report(patients=[chart.patient])
                 return versions
         if resource_type == "Observation" and (source_id := panel_id(resource_id)) != resource_id:
-            for chart in await self._candidate_charts(requester, resource_type, source_id):
+            for chart in await self._candidate_charts(request, requester, resource_type, source_id):
                 panels = (
                     chart.versions(resource_type, source_id) if chart.find(resource_type, source_id) else []
                 )
@@ -262,19 +279,17 @@ class _Reader:
             return Refused("gateway.records_missing", f"no custodian has {resource_type}/{resource_id}")
         if loading_charts := [chart for chart in self._charts.opened(requester) if chart.is_loading]:
             return loading_charts[0].incompleteness_error()
-        return _not_found_error(resource_type, resource_id)
+        return not_found_error(resource_type, resource_id)
 
     async def _candidate_charts(
-        self, requester: FhirRequester, resource_type: str, resource_id: str
+        self, request: web.Request, requester: FhirRequester, resource_type: str, resource_id: str
     ) -> Sequence[OpenChart]:
-        """Return the charts to look in: the requested Patient's, the launch patient's, or all that are open."""
+        """Return the charts to look in: the requested Patient's, or those that may have the resource."""
         if resource_type == "Patient" and not any(
             open_chart.find(resource_type, resource_id) is not None
             for open_chart in self._charts.opened(requester)
         ):
             return [await self._charts.open(requester, chart_of(resource_id))]
-        if requester.patient is not None:
-            return [await self._charts.open(requester, requester.patient)]
 
         def has_resource(chart: OpenChart) -> bool:
             return bool(chart.versions(resource_type, resource_id))
@@ -284,9 +299,32 @@ class _Reader:
                 entry.record.hex() == resource_id for entry in _all_versions(chart)
             )
 
-        return await opened_anywhere(
-            self._charts, requester, has_original if resource_type == "Binary" else has_resource
+        return await self._charts_with(
+            request, requester, resource_id, has_original if resource_type == "Binary" else has_resource
         )
+
+    async def _charts_with(
+        self,
+        request: web.Request,
+        requester: FhirRequester,
+        resource_id: str,
+        has_resource: Callable[[OpenChart], bool],
+    ) -> Sequence[OpenChart]:
+        """Open the launch patient's charts, or else the chart that has a resource."""
+        charts, gate = charts_of(request, self._charts), request.app[GATE]
+        if requester.patient is not None:
+            chart = await charts.open(requester, requester.patient)
+            return (
+                [chart] if has_resource(chart) else await with_other_accounts(charts, gate, requester, chart)
+            )
+        if not any(map(has_resource, self._charts.opened(requester))) and (
+            located_charts := await open_by_resource_ids(charts, gate, requester, [resource_id])
+        ):
+            return located_charts
+        # This ledger does not know the records of another network's charts.
+        open_charts = await opened_anywhere(self._charts, requester, has_resource)
+        patients = [chart.patient for chart in open_charts if has_resource(chart)]
+        return await charts.open_many(requester, patients) if patients else []
 
 
 async def _queued_version(request: web.Request, requester: FhirRequester, resource_type: str) -> Entry | None:
@@ -361,12 +399,6 @@ def _all_versions(chart: OpenChart) -> list[Entry]:
     return [*chart, *(older_version for versions in chart.older.values() for older_version in versions)]
 
 
-def _not_found_error(resource_type: str, resource_id: str) -> Refused:
-    return Refused(
-        "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you have open"
-    )
-
-
 async def _resource_response(request: web.Request, entry: Entry) -> web.StreamResponse:
     if entry.deleted:
         raise Refused("gateway.deleted", f"the resource was deleted in version {entry.version}")
@@ -383,6 +415,7 @@ async def _resource_response(request: web.Request, entry: Entry) -> web.StreamRe
                 request, request[ADMITTED], entry, record_id, entry.resource, is_wrapped=True
             )
         entry = await downloads.whole(request, request[ADMITTED], entry)
+    entry = shown_under(entry, request[ADMITTED].patient)
     subset = request.app[SUBSET](entry, request.query.items()) if SUBSET in request.app else None
     return await fhir_response(request, subset or raw(entry), headers=headers)
 

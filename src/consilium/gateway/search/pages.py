@@ -61,6 +61,8 @@ def search(
         halves += filter(covers, matching_halves(chart, index, query.criteria))
     indexes.append(TypeIndex(query.type, halves))
     positions += range(chart_offset, chart_offset + len(halves))
+    if len(charts) > 1:
+        positions = _distinct_positions(charts, indexes, positions)
     if query.summary == "count":
         return Page(query, (), (), len(positions))
     sorted_positions = in_order(indexes, positions, query.sort)
@@ -85,6 +87,21 @@ def search(
         else None
     )
     return Page(query, matches, list(included_by_key.values()), len(sorted_positions), next_position)
+
+
+def _distinct_positions(
+    charts: Sequence[OpenChart], indexes: Sequence[TypeIndex], positions: Sequence[int]
+) -> list[int]:
+    """Count a resource once if it matches under several accounts of one person, and prefer its own account."""
+    entries = [entry for index in indexes for entry in index.entries]
+    accounts = [chart.patient for chart, index in zip(charts, indexes, strict=False) for _ in index.entries]
+    positions_by_resource: dict[tuple[bytes, str], int] = {}
+    for position in positions:
+        entry = entries[position]
+        is_in_own_account = position < len(accounts) and accounts[position] == entry.patient
+        if is_in_own_account or (entry.patient, entry.id) not in positions_by_resource:
+            positions_by_resource[entry.patient, entry.id] = position
+    return sorted(positions_by_resource.values())
 
 
 def _entry_at(indexes: Sequence[TypeIndex], position: int) -> Entry:

@@ -489,6 +489,17 @@ def patients_of(query: Query, *, with_foreign: bool = False) -> list[bytes]:
     return []
 
 
+def resource_ids_of(query: Query) -> list[str]:
+    """Return the ids that a query asks for with `_id`."""
+    return [
+        str(predicate.exact[1])
+        for criterion in query.criteria
+        if isinstance(criterion, Comparison) and criterion.parameter.name == "_id" and not criterion.negated
+        for predicate in criterion.predicates
+        if isinstance(predicate.exact, tuple)
+    ]
+
+
 def untyped_subjects(query: Query) -> list[bytes]:
     """Return the ledger ids in `subject=[id]`. Without a type, each may be a patient or another resource."""
     subject_ids = (

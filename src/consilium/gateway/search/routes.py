@@ -21,11 +21,14 @@ from aiohttp import hdrs, web
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.charts.links import link_warnings
+from consilium.gateway.charts.locating import open_by_resource_ids
+from consilium.gateway.charts.merged import as_one_chart, with_other_accounts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
     may_read,
     require_scope,
@@ -38,7 +41,6 @@ from consilium.gateway.rest.responses import FORM_FORMAT, fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
-from consilium.gateway.search.merged import with_merged_accounts
 from consilium.gateway.search.pages import Page, search
 from consilium.gateway.search.parameters import Parameter, parameters, types
 from consilium.gateway.search.query import (
@@ -49,6 +51,7 @@ from consilium.gateway.search.query import (
     ReverseChain,
     parse,
     patients_of,
+    resource_ids_of,
     types_of,
     untyped_subjects,
 )
@@ -199,14 +202,25 @@ class _Searcher:
             require_scope(requester, "s", searched_type)
         patient = request.match_info.get("patient")
         charts, warnings = await self._charts_for(
-            requester, query, patient, translated_search, senders.writes if senders else None, finder
+            request.app[GATE],
+            requester,
+            query,
+            patient,
+            translated_search,
+            senders.writes if senders else None,
+            finder,
         )
-        is_about_one_patient = len(charts) == 1
-        if self._has_records and query.type != "Patient":
-            chart_source = senders.writes if senders else self._charts
-            charts, query = await with_merged_accounts(
-                chart_source, request.app[GATE], _searcher_of(requester, query), charts, query
+        charts_per_person = [[chart] for chart in charts]
+        if self._has_records and not (query.type == "Patient" and _needs_one_type(query)):
+            chart_source, searcher = (
+                senders.writes if senders else self._charts,
+                _searcher_of(requester, query),
             )
+            charts_per_person = [
+                await with_other_accounts(chart_source, request.app[GATE], searcher, chart)
+                for chart in charts
+            ]
+            charts = [await as_one_chart(person_charts) for person_charts in charts_per_person]
         is_readable = partial(may_read, requester)
         provenances = Provenances(
             self._institutions,
@@ -233,8 +247,8 @@ class _Searcher:
         )
         page = finder.restricted(page) if finder and requester.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
-        if is_about_one_patient:
-            warnings = [*warnings, *await link_warnings(request.app[GATE], requester, *charts)]
+        if len(charts) == 1:
+            warnings = [*warnings, *await link_warnings(request.app[GATE], requester, *charts_per_person[0])]
         return await fhir_response(
             request, bundle_of(page, base, search_url, cursor, is_incomplete=is_incomplete, warnings=warnings)
         )
@@ -260,6 +274,7 @@ class _Searcher:
 
     async def _charts_for(
         self,
+        gate: Gate,
         requester: FhirRequester,
         query: Query,
         compartment_id: str | None,
@@ -268,6 +283,7 @@ class _Searcher:
         finder: PatientFinder | None,
     ) -> SearchScope:
         chart_source = own_writes or self._charts
+        resource_ids = resource_ids_of(query) if self._has_records else []
         patient_ids = (
             patients_of(query, with_foreign=True) if compartment_id is None else [chart_of(compartment_id)]
         )
@@ -295,6 +311,13 @@ class _Searcher:
                 else [await own_writes.with_writes(requester, open_chart) for open_chart in open_charts]
             )
             charts += await _open_subjects(chart_source, requester, query, charts)
+            missing_ids = [
+                resource_id
+                for resource_id in resource_ids
+                if not any(chart.find(query.type, resource_id) for chart in charts)
+            ]
+            located_charts = await open_by_resource_ids(chart_source, gate, requester, missing_ids)
+            charts = list({chart.patient: chart for chart in (*charts, *located_charts)}.values())
         finder_scope = (
             None if patient_ids or finder is None else await finder.charts_for(requester, query, charts)
         )
@@ -302,7 +325,10 @@ class _Searcher:
         if not patient_ids:  # The cache's order changes with every read, but all pages need the same order.
             charts = sorted(charts, key=lambda open_chart: open_chart.patient)
         request_facts.report(patients=[chart.patient for chart in charts])
-        if not patient_ids and not charts and not translated_search.is_by_name and finder_scope is None:
+        if (
+            not (patient_ids or resource_ids or charts or translated_search.is_by_name)
+            and finder_scope is None
+        ):
             raise Refused("search.no_patient")
         return SearchScope(charts, () if finder_scope is None else finder_scope.warnings)
 

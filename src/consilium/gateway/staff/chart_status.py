@@ -19,6 +19,7 @@ import msgspec
 from aiohttp import web
 
 from consilium.appkit.members import has_write_basis
+from consilium.client.linking.blocks import Extent
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
@@ -30,7 +31,7 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.ingredients import ingredients_by_entry
 from consilium.gateway.charts.links import readable_links
-from consilium.gateway.charts.merged import NOT_OPENED, joined
+from consilium.gateway.charts.merged import joined, open_other_accounts, other_accounts
 from consilium.gateway.charts.openings import SUMMARY_TYPES
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scoped_views import scoped
@@ -38,7 +39,6 @@ from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.ledger_limits import Limit
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.enforcement import GATE
@@ -79,7 +79,7 @@ def routes(
             await person(request, token_resolver),
             bytes.fromhex(request.match_info["patient"]),
         )
-        accounts = [patient, *await request.app[GATE].merged_accounts(requester, patient)]
+        accounts = [patient, *await other_accounts(request.app[GATE], requester, patient)]
         for account in accounts:
             if shared_charts is not None:
                 await opened_anywhere(shared_charts, replace(requester, patient=account), lambda chart: True)
@@ -133,17 +133,26 @@ def routes(
         is_closed = chart_read is None
         chart_read = await _with_filed(request, requester, patient, chart_read)
         gate = request.app[GATE]
-        merged_reads = [] if chart_read is None else await open_merged(request, reader, patient)
+        other_reads = [] if chart_read is None else await open_others(request, reader, patient)
         own_chart = chart_read.chart if chart_read else OpenChart(patient, [], 0)
+        # The portal still offers a linked account that lacks a consent, so that staff can ask for one.
+        merged_accounts = (await gate.person(patient, requester)).merged
         linked_accounts = await readable_links(
-            gate, requester, own_chart, *(read.chart for read in merged_reads)
+            gate,
+            requester,
+            own_chart,
+            *(
+                read.chart
+                for read in other_reads
+                if read.scope.has_all_general or read.chart.patient in merged_accounts
+            ),
         )
         if is_closed and linked_accounts and await gate.hidden_patients(requester, [patient]):
             linked_accounts = []
         merged_limit = await gate.merged_limit(requester, patient)
-        coverage = _coverages([scope, *(read.scope for read in merged_reads)], is_limited, merged_limit)
-        if chart_read is not None and merged_reads:
-            chart_read = _joined_read([chart_read, *merged_reads])
+        coverage = _coverages([scope, *(read.scope for read in other_reads)], is_limited, merged_limit)
+        if chart_read is not None and other_reads:
+            chart_read = _joined_read([chart_read, *other_reads])
         drug_tables = await tables.current() if tables else None
         return private_json_response(
             {
@@ -162,24 +171,19 @@ def routes(
             }
         )
 
-    async def open_merged(request: web.Request, reader: FhirRequester, patient: bytes) -> list[ReadChart]:
-        """Open the merged accounts that the reader may read, without a request that the ledger would refuse."""
+    async def open_others(request: web.Request, reader: FhirRequester, patient: bytes) -> list[ReadChart]:
+        """Open the person's other accounts that the reader may read."""
         chart_reads = []
-        for account in await request.app[GATE].joined_accounts(reader, patient):
-            chart_read = None
-            try:
-                chart_read = await charts.reload(
-                    replace(reader, automated=True), account, permitted_only=True
-                )
-            except Refused as refusal:
-                if refusal.code not in NOT_OPENED:
-                    raise
-            if shared_charts is not None and chart_read is not None:
+
+        async def open_account(account_reader: FhirRequester, account: bytes) -> None:
+            chart_read = await charts.reload(account_reader, account, permitted_only=True)
+            if shared_charts is not None:
                 await shared_charts.record(reader, [chart_read.chart])
-            if chart_read is not None and not reader.access.may_read_everything:
+            if not reader.access.may_read_everything:
                 chart_read = await _within_roles(chart_read, reader)
-            if chart_read is not None:
-                chart_reads.append(await _with_filed(request, reader, account, chart_read) or chart_read)
+            chart_reads.append(await _with_filed(request, reader, account, chart_read) or chart_read)
+
+        await open_other_accounts(request.app[GATE], reader, patient, open_account)
         return chart_reads
 
     path = f"{ROOT}/charts/{{patient:[0-9a-f]{{32}}}}"

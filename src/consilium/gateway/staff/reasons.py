@@ -46,7 +46,7 @@ class _Relationship(NamedTuple):
 class AccessReasons:
     """Checks why a staff member opens a chart. The constructor blocks.
 
-    `linked_accounts` returns the same person's other accounts, whose care counts too.
+    `linked_accounts` returns the same person's other accounts, whose care and stated reasons count too.
     """
 
     def __init__(
@@ -82,6 +82,13 @@ class AccessReasons:
         ):
             return
         stored_reason = (await self._database.query(self._store.find, reader, patient.hex()) or b"").decode()
+        if not (stated_reason or stored_reason):
+            for account in await self._other_accounts(patient):
+                if await self._is_treating(reader, account):
+                    return
+                if other_reason := await self._database.query(self._store.find, reader, account.hex()):
+                    request_facts.report_reason(patient, other_reason.decode())
+                    return
         if not (reason := stated_reason or stored_reason):
             # The error names no patient, because a list can have members who are hidden from the reader.
             raise Refused("gateway.reason_required")
@@ -104,14 +111,18 @@ class AccessReasons:
         """Return whether a care relationship covers the reader. During an outage, only this account's care counts."""
         if await self._database.query(self._is_covered, reader, [patient]):
             return True
+        accounts = await self._other_accounts(patient)
+        return bool(accounts) and await self._database.query(self._is_covered, reader, accounts)
+
+    async def _other_accounts(self, patient: bytes) -> Collection[bytes]:
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 accounts = await self._linked_accounts(patient) if self._linked_accounts else ()
         except (Refused, TimeoutError) as error:
             if isinstance(error, Refused) and not is_node_error(error):
                 raise
-            return False
-        return bool(accounts) and await self._database.query(self._is_covered, reader, accounts)
+            return ()
+        return accounts
 
     def _is_covered(self, reader: bytes, accounts: Collection[bytes]) -> bool:
         now_ms = self._institution.clock_ms

@@ -126,7 +126,7 @@ class EventCollector:
         if topic_match is not None:
             topic_urls, patient, _ = topic_match
             matching_ids = set(
-                self._matching_ids(active_subscriptions, topic_urls, patient, ledger_event.cursor)
+                await self._matching_ids(active_subscriptions, topic_urls, patient, ledger_event.cursor)
             )
             candidates = [
                 subscription for subscription in active_subscriptions if subscription.id in matching_ids
@@ -152,7 +152,7 @@ class EventCollector:
     async def _active_subscriptions(self) -> list[Subscription]:
         return [subscription for _, subscription in (await self._database.query(self._store.active)).values()]
 
-    def _matching_ids(
+    async def _matching_ids(
         self,
         active_subscriptions: Iterable[Subscription],
         topic_urls: frozenset[str],
@@ -160,13 +160,18 @@ class EventCollector:
         cursor: Cursor | None,
     ) -> list[str]:
         """Return the ids of the active subscriptions whose topic and patients match an event."""
-        subscription_ids = []
+        subscription_ids, accounts = [], set[bytes]()
         for subscription in active_subscriptions:
             is_new = cursor is None or Cursor.parse(subscription.since) < cursor
             if subscription.asked.topic in topic_urls and is_new:
                 covered_patients = requests.patients(subscription.asked, subscription.who.patient, self._base)
                 if covered_patients is None or patient in covered_patients:
                     subscription_ids.append(subscription.id)
+                # A consent and a launch belong to one account, but any other filter names the person.
+                elif subscription.who.patient is None and subscription.asked.topic != topics.CONSENT.url:
+                    accounts = accounts or await self._list_filters.accounts_of(patient)
+                    if not covered_patients.isdisjoint(accounts):
+                        subscription_ids.append(subscription.id)
         return subscription_ids
 
     # --- proposed consents and tasks ---
@@ -186,7 +191,7 @@ class EventCollector:
             while tasks := await feed.after(self._database, last_position):
                 active_subscriptions = await self._active_subscriptions()
                 task_recipients = [
-                    (task, self._matching_ids(active_subscriptions, topic_urls, task.patient, None))
+                    (task, await self._matching_ids(active_subscriptions, topic_urls, task.patient, None))
                     for task in tasks
                 ]
                 await self._database.run(
@@ -208,7 +213,7 @@ class EventCollector:
                 active_subscriptions = await self._active_subscriptions()
                 topic_urls = frozenset({topics.CONSENT.url})
                 ids_per_proposal = [
-                    self._matching_ids(active_subscriptions, topic_urls, proposed_consent.patient, None)
+                    await self._matching_ids(active_subscriptions, topic_urls, proposed_consent.patient, None)
                     for proposed_consent in proposed_consents
                 ]
                 await self._database.run(self._queue_proposals, proposed_consents, ids_per_proposal)

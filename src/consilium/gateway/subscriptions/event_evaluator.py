@@ -9,7 +9,8 @@ from typing import Final
 
 from consilium.appkit.policy.operations import OperationClass
 from consilium.formats.fhir import xml
-from consilium.gateway.charts.chart import Entry
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.merged import as_one_chart, other_accounts
 from consilium.gateway.charts.polling import REQUEST_KEY
 from consilium.gateway.core.purpose import REASON_CHARS_MAX
 from consilium.gateway.core.requester import FhirRequester
@@ -108,6 +109,17 @@ class EventEvaluator:
             self._store.number_event, subscription.id, queued_event, visible_resources
         )
 
+    async def _under_named_account(
+        self, subscription: Subscription, requester: FhirRequester, chart: OpenChart
+    ) -> OpenChart:
+        """Make a chart refer to the account by which a subscription's filters name the same person."""
+        named_accounts = requests.patients(subscription.asked, subscription.who.patient, self._base)
+        if named_accounts is not None and chart.patient not in named_accounts:
+            for account in await other_accounts(self._gate, requester, chart.patient):
+                if account in named_accounts:
+                    return await as_one_chart([OpenChart(account, [], 0), chart])
+        return chart
+
     async def _matching(
         self, subscription: Subscription, requester: FhirRequester, queued_event: QueuedEvent
     ) -> dict[str, bytes]:
@@ -122,6 +134,7 @@ class EventEvaluator:
                     query for query in queries if not requests.missing_scopes(query, requester)
                 ]
                 chart = await source.chart(requester, queued_event.patient)
+                chart = await self._under_named_account(subscription, requester, chart)
                 new_resources = (
                     await filter_matching(chart, allowed_queries, new_resources) if allowed_queries else []
                 )

@@ -46,8 +46,12 @@ class ListFilters:
             if not (lists := requests.lists_of(subscription.asked)) or lists & own_lists
         ]
 
+    async def accounts_of(self, patient: bytes) -> set[bytes]:
+        """Return the accounts under which a list or a filter can name a patient."""
+        return {patient, *await self._gate.linked_accounts(patient)}
+
     async def _lists_with(
         self, lists: Iterable[tuple[str, str]], patient: bytes, time_ms: int
     ) -> set[tuple[str, str]]:
-        accounts = {patient, *await self._gate.linked_accounts(patient)}
+        accounts = await self.accounts_of(patient)
         return await self._lists.database.query(self._lists.lists_with, lists, accounts, time_ms)

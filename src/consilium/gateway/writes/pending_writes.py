@@ -16,6 +16,7 @@ import msgspec
 
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.locating import not_found_error
 from consilium.gateway.charts.merged import without_blocked
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import chart_holding
@@ -239,7 +240,12 @@ class PendingWrites:
         patient = await self.patient_of(requester, resource_type, resource_id)
         if patient is None:
             return []
-        chart = await self.open(requester, patient)
+        try:
+            chart = await self.open(requester, patient)
+        except Refused as refusal:
+            if refusal.code != "gateway.denied" or resource_type == "Patient" or requester.patient == patient:
+                raise
+            raise not_found_error(resource_type, resource_id) from None
         request_facts.report(patients=[patient])
         return await self._versions_in(requester, chart, resource_type, resource_id)
 

@@ -17,6 +17,7 @@ from consilium.client.documents import listings
 from consilium.client.session import new_id
 from consilium.contracts.records import records, tombstones
 from consilium.formats.person_matching.check import check_people
+from consilium.gateway.charts.merged import was_shown_under
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
@@ -31,7 +32,7 @@ from consilium.gateway.writes.references import links_in
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.gateway.writes.resolution import ReferenceResolver, served_form
 from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
-from consilium.gateway.writes.steps import Step, authors_meta, has_same_content, located_at, size_of
+from consilium.gateway.writes.steps import Existing, Step, authors_meta, has_same_content, located_at, size_of
 from consilium.gateway.writes.store import OWN_ID, Name
 from consilium.gateway.writes.targets import TargetFinder, parse_condition
 from consilium.gateway.writes.validation import require_valid
@@ -181,11 +182,7 @@ class WritePlanner:
                 return
             await self._apply_patch(step)
         is_resolved = await self._references.resolve_subject(step)
-        if (
-            self._requester.patient is not None
-            and not step.is_shared
-            and step.patient != self._requester.patient
-        ):
+        if not step.is_shared and not covers_patient(self._requester, step.patient):
             raise Refused("gateway.denied")
         if not is_resolved and step.request.method != "POST":
             raise Refused("receiving.unknown_patient", f"{step.kind} refers to a patient who is not known")
@@ -207,6 +204,7 @@ class WritePlanner:
                 message = "a later or final version is already recorded; send If-Match to replace it anyway"
                 raise HttpError("gateway.stale", message, CONFLICT)
             self._refuse_edit_into_scope(step, previous_version)
+            await self._keep_in_account(step, previous_version)
         if step.is_shared and previous_version is not None:
             step.patient = request.right_patient or previous_version.patient
         if request.method == "POST" and request.condition is None:
@@ -214,6 +212,24 @@ class WritePlanner:
         elif step.same_as is None and (step.before is None or request.method != "POST"):
             is_skipped = await self._skip_if_misfiled(step, _keys_of_arrival(step))
             step.record = b"" if is_skipped else request.record or await self._id_of_change(step)
+
+    async def _keep_in_account(self, step: Step, previous_version: CurrentVersion) -> None:
+        """Keep a record in its account if the update names another account under which searches show it.
+
+        This also holds for a copy that the client read before the link or merge was undone.
+        """
+        named_account, account = step.patient, previous_version.patient
+        if named_account is None or named_account == account or step.request.right_patient:
+            return
+        if step.is_shared or previous_version.entry.deleted:
+            return
+        if was_shown_under(step.value, named_account) or await self._finder.is_same_person(
+            self._requester, account, named_account
+        ):
+            step.patient, step.subject, step.names = account, None, []
+            for reference, target in step.targets.items():
+                if (target.kind, target.patient) == ("Patient", named_account):
+                    step.targets[reference] = Existing("Patient", account.hex(), account)
 
     async def _skip_if_misfiled(self, step: Step, keys: Sequence[str]) -> bool:
         """Drop a write that would return a resource to the chart from which staff have moved it, and say so.

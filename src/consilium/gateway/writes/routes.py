@@ -20,6 +20,7 @@ from aiohttp import hdrs, web
 from consilium.client.operations.records.durability import durability_of
 from consilium.client.rpc.durability import DURABLE
 from consilium.formats.fhir import definitions
+from consilium.gateway.charts.locating import open_by_resource_ids
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
@@ -27,6 +28,7 @@ from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.bundles import raw as encoded
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, format_of, http_date
 from consilium.gateway.writes import incoming
@@ -131,7 +133,10 @@ class _WriteHandler:
         require_scope(requester, "r", resource_type)
         await read_parameters(request, ())
         await opened_anywhere(pending_writes.charts, requester, containing(resource_type, resource_id))
-        patient = await pending_writes.patient_of(requester, resource_type, resource_id) or requester.patient
+        patient = await pending_writes.patient_of(requester, resource_type, resource_id)
+        if patient is None:
+            charts = await open_by_resource_ids(pending_writes, request.app[GATE], requester, [resource_id])
+            patient = charts[0].patient if charts else requester.patient
         newest_version = (
             None
             if patient is None

@@ -18,11 +18,12 @@ from urllib.parse import parse_qsl
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.people import identity
-from consilium.contracts.records import records
 from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.wards.members import KnownPatients, Person
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.locating import open_by_resource_ids, patient_of_record
+from consilium.gateway.charts.merged import as_one_chart, other_accounts, shown_under, with_other_accounts
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
 from consilium.gateway.gate.gate import Gate
@@ -34,7 +35,7 @@ from consilium.gateway.gate.token_limits import (
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import matching_positions
 from consilium.gateway.search.predicates import remove_escapes, split
-from consilium.gateway.search.query import IGNORED, Query, parse, patients_of, types_of
+from consilium.gateway.search.query import IGNORED, Query, parse, patients_of, resource_ids_of, types_of
 from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
 from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, AcceptedVersion, Name, NamedResource
@@ -108,11 +109,11 @@ class TargetFinder:
                 return ledger_id
         elif (queued_record := await self._pending_writes.queue.find(ledger_id)) is not None:
             return queued_record.patient
-        record = await session.state(records.RECORDS, ledger_id)
-        compartment = (
-            None if record is None else await session.state(records.COMPARTMENTS, record.compartment)
-        )
-        return None if compartment is None else compartment.patient
+        return await patient_of_record(session, ledger_id)
+
+    async def is_same_person(self, requester: FhirRequester, account: bytes, other_account: bytes) -> bool:
+        """Return whether two different accounts are merged or linked."""
+        return other_account in await other_accounts(self._gate, requester, account)
 
     async def person(self, requester: FhirRequester, patient: bytes) -> CurrentVersion:
         """Return the current Patient resource of an account, or a placeholder if the requester can read none."""
@@ -268,10 +269,13 @@ class TargetFinder:
         for name, value in query_pairs:
             if name.endswith(".identifier") and name in _BY_NAME and not query_patients:
                 patients += await self.accounts_by_identifier(requester, remove_escapes(value))
+        person_accounts = set(query_patients)
+        for account in query_patients if identified_resources else ():
+            person_accounts.update(await other_accounts(self._gate, requester, account))
         candidates = [
             (resource.patient, resource.id)
             for resource in identified_resources
-            if not query_patients or resource.patient in query_patients
+            if not query_patients or resource.patient in person_accounts
         ]
         return await self._current_matches(requester, query, patients, candidates)
 
@@ -293,9 +297,16 @@ class TargetFinder:
         charts = self._pending_writes.charts if has_identifier else self._pending_writes
         open_charts = await charts.open_many(requester, allowed_patients) if allowed_patients else []
         if not patients and not identified_keys:
-            open_charts = await opened_anywhere(self._pending_writes.charts, requester)
+            open_charts = await open_by_resource_ids(
+                charts, self._gate, requester, resource_ids_of(query)
+            ) or await opened_anywhere(self._pending_writes.charts, requester)
+        elif query.type != "Patient":
+            open_charts = [
+                await as_one_chart(await with_other_accounts(charts, self._gate, requester, chart))
+                for chart in open_charts
+            ]
         hits_by_key = {
-            (chart.patient, entry.id): entry
+            (entry.patient, entry.id): entry
             for chart in open_charts
             if not is_foreign(chart.patient)
             for entry in await asyncio.to_thread(_search, chart, query)
@@ -306,16 +317,25 @@ class TargetFinder:
             for key in dict.fromkeys((*identified_keys, *hits_by_key))
             if covers_patient(requester, key[0])
         ]
+        named_patient = next(iter(patients_of(query)), None)
         for patient, resource_id in candidate_keys[:CANDIDATES_MAX]:
             newest_version = await self._pending_writes.newest(requester, patient, query.type, resource_id)
             if newest_version is None or newest_version.entry.deleted:
                 continue
             hit = hits_by_key.get((patient, resource_id))
             if (hit is not None and hit.record == newest_version.entry.record) or _matches(
-                newest_version, query
+                replace(newest_version, entry=shown_under(newest_version.entry, named_patient)), query
             ):
                 matches_by_id[newest_version.entry.id] = newest_version
-        return list(matches_by_id.values())
+        matches = list(matches_by_id.values())
+        if (
+            len(allowed_patients) == 1
+        ):  # If each of a person's accounts has a copy, the named account's is meant.
+            accounts = {match.patient for match in matches}
+            if len(accounts) > 1 and allowed_patients[0] in accounts:
+                copy_accounts = await other_accounts(self._gate, requester, allowed_patients[0])
+                return [match for match in matches if match.patient not in copy_accounts]
+        return matches
 
     async def _identified(
         self, requester: FhirRequester, resource_type: str, tokens: Collection[str]

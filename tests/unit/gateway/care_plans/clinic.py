@@ -7,6 +7,7 @@ from unittest import mock
 import pytest
 
 from consilium.appkit.fhir_validation import fhir_problems
+from consilium.client.linking.person import Person
 from consilium.database import care_plans, chart_entries
 from consilium.formats import dates, strict
 from consilium.formats.decision_support import Chart, ChartRecord, Rules, read_rules
@@ -41,9 +42,10 @@ class Clinic:
         self.gate = SimpleNamespace(
             **{
                 name: mock.AsyncMock(return_value=set())
-                for name in ("linked_accounts", "merged_accounts", "limited_patients", "hidden_patients")
+                for name in ("linked_accounts", "limited_patients", "hidden_patients")
             }
         )
+        self.gate.person = mock.AsyncMock(side_effect=lambda account, requester=None: Person((account,), ()))
         self.services = SimpleNamespace(database=database, session=self.session, gate=self.gate)
         self.job = reminders.Reminders(self.services, None)
         database.prepare(chart_entries.SCHEMA)

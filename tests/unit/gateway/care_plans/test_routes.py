@@ -8,6 +8,7 @@ from unittest import mock
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
+from consilium.client.linking.person import Person
 from consilium.database import care_plans
 from consilium.formats.decision_support import checks
 from consilium.gateway.care_plans import apply_routes, progress_routes
@@ -178,6 +179,6 @@ async def test_the_worklist_has_one_row_with_the_plans_of_merged_accounts(clinic
     ]
     care_plans.change(clinic.database, OTHER_ACCOUNT, 0, has_plan=True)
     assert len((await get("worklist"))["patients"]) == 2
-    clinic.gate.merged_accounts.side_effect = lambda requester, account: {ADA, OTHER_ACCOUNT} - {account}
+    clinic.gate.person.side_effect = lambda account, requester: Person((account,), (), (ADA, OTHER_ACCOUNT))
     (report,) = (await get("worklist"))["patients"]
     assert [plan["own"] for plan in report["plans"]] == [True, True]

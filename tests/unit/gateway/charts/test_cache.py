@@ -340,3 +340,25 @@ async def test_a_practitioner_can_read_under_a_consent_given_to_the_employer(car
     await care.catch_up()
     chart = await charts_of(care).open(FhirRequester(care.session(dora)), care.petra.identity)
     assert len(chart.entries) == 2
+
+
+@pytest.mark.parametrize(("is_grantor", "expected_reads"), [(True, 2), (False, 1)])
+async def test_a_chart_is_read_again_if_its_grantor_is_evicted_while_it_opens(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, is_grantor: bool, expected_reads: int
+) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, grantor, stranger = charts_of(care), b"g" * 16, b"s" * 16
+    original_read, read_count = chart_records.ChartReader.read, 0
+
+    async def read_during_eviction(*arguments: Any, **options: Any) -> chart_records.ReadChart:
+        nonlocal read_count
+        read_chart = await original_read(*arguments, **options)
+        read_count += 1
+        if read_count == 1:
+            charts.close_of(grantor if is_grantor else stranger)
+        return replace(read_chart, scope=replace(read_chart.scope, grantors=frozenset({grantor})))
+
+    monkeypatch.setattr(chart_records.ChartReader, "read", read_during_eviction)
+    await charts.open(FhirRequester(care.south), care.petra.identity)
+    assert read_count == expected_reads

@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from consilium.client.linking.blocks import Extent
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.operations.charts import linking
 from consilium.client.operations.charts.scope import scope_of
@@ -18,7 +19,6 @@ from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.referrals.access import need_of
 from consilium.gateway.staff.reasons import AccessReasons
@@ -56,7 +56,7 @@ async def add_account(care, database, limits, relation):
     await care.tick()
     if relation == "linked":
         link = await linking.link(care.north, care.petra, wallet, "She came with both cards.")
-        limits.add_link(VerifiedLink(link, wallet.identity, True, False, None))
+        await limits.add_link(VerifiedLink(link, wallet.identity, True, False, None))
     else:
         decision = staff_merges.Decision("Lee", care.node.clock.now_ms(), "She came with both cards.")
         with database.write() as transaction:

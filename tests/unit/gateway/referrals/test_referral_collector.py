@@ -5,12 +5,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from consilium.client.linking import document
 from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import consent, death, delegation, lost_keys
 from consilium.contracts.people import identity
 from consilium.database import referrals, staff_merges
 from consilium.database.referrals import Referral
-from consilium.gateway.gate import ledger_limits
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.referrals.collector import Collector
@@ -71,9 +71,9 @@ async def test_a_lifted_block_wakes_the_referrals_of_the_patients_other_account(
         if relation == "merged":
             staff_merges.merge_accounts(transaction, ADA, BEN, staff_merges.Decision("Lee", 0, "One person."))
     if relation == "linked":
-        link = SimpleNamespace(accounts=(ADA, BEN), other={ADA: BEN, BEN: ADA}.get)
-        limits.add_link(SimpleNamespace(link=link))
-        monkeypatch.setattr(ledger_limits, "is_active", lambda state, link: True)
+        monkeypatch.setattr(document, "is_active", lambda state, link: True)
+        monkeypatch.setattr(document.Link, "record_in", lambda link, account: bytes(account))
+        await limits.people.add_link(document.create_link(bytes(32), (ADA, BEN), 0, ""))
     collector = Collector(SimpleNamespace(rpc=None), IntakeJournal(database), Gate(limits), lambda: None)
     entry = EventAt(Cursor(1, 0), SimpleNamespace(kind=consent.REVOKED.name, subjects=[BEN]))
     assert await collector._findings_in(entry) == [(referral, ())]

@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from consilium.client.linking.blocks import Extent
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.operations.charts import linking
 from consilium.client.operations.charts.scope import Scope
@@ -15,7 +16,6 @@ from consilium.database import staff_merges
 from consilium.database.referrals import Referral
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.referrals import access
 from consilium.gateway.referrals.refresh import Refresher
 from consilium.testkit.memory.chain import wallet_of
@@ -43,7 +43,7 @@ async def test_a_blocked_recipient_does_not_request_the_referral(database, relat
         await provide(care, care.petra, "permit")
         if relation == "linked":
             link = await linking.link(care.north, care.petra, wallet, "She came with both cards.")
-            limits.add_link(VerifiedLink(link, wallet.identity, True, False, None))
+            await limits.add_link(VerifiedLink(link, wallet.identity, True, False, None))
         else:
             decision = staff_merges.Decision("Lee", care.node.clock.now_ms(), "She came with both cards.")
             with database.write() as transaction:

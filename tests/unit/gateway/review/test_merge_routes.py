@@ -9,6 +9,7 @@ import pytest
 from aiohttp.test_utils import TestServer
 
 from consilium.appkit import deaths
+from consilium.client.linking.blocks import Extent
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.contracts.access.consent import Provision
@@ -22,7 +23,6 @@ from consilium.gateway.bulk.wards.list_charts import open_readable_charts
 from consilium.gateway.charts import records as chart_records
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
-from consilium.gateway.gate.merged_blocks import Extent
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.rest.app import application
@@ -204,16 +204,17 @@ async def test_the_chart_has_both_accounts_records_and_an_undo_asks_about_the_ne
     assert [detail.location for detail in review_item.description.details] == [f"account {clinic.kept}"]
 
 
-async def test_a_token_for_one_patient_and_a_patients_application_gain_nothing(clinic):
+async def test_a_clinicians_launch_gets_both_accounts_and_a_patients_application_only_one(clinic):
     await clinic.write(clinic.retired, "AllergyIntolerance", {"text": "Penicillin"})
     await clinic.merge()
     clinic.desk.log_in("launched", "patient/*.rs", clinic.kept)
     chart = await clinic.chart_text(clinic.kept)
-    assert ("Penicillin" in chart, f"linked account {clinic.retired}" in chart) == (False, True)
+    assert ("Penicillin" in chart, f"linked account {clinic.retired}" in chart) == (True, False)
     await clinic.merge(403)
     askers = clinic.desk.endpoint.askers
     askers.one = replace(askers.one, is_patient_app=True)
-    assert clinic.retired not in await clinic.chart_text(clinic.kept)
+    chart = await clinic.chart_text(clinic.kept)
+    assert (clinic.retired in chart, "Penicillin" in chart) == (False, False)
 
 
 async def test_a_block_in_either_account_hides_the_patient_and_cannot_be_escaped(clinic):
@@ -293,7 +294,7 @@ async def test_a_search_for_one_kind_of_record_covers_both_accounts(clinic):
     assert await conditions(f"Condition?patient={clinic.kept}") == ["Asthma"]
     clinic.desk.log_in("launched", "patient/*.rs", clinic.kept)
     launched_result = json.dumps(await clinic.desk.endpoint.get(f"Condition?patient={clinic.kept}"))
-    assert ("HIV" in launched_result, f"linked account {clinic.retired}" in launched_result) == (False, True)
+    assert ("HIV" in launched_result, f"linked account {clinic.retired}" in launched_result) == (True, False)
 
 
 async def test_a_patient_with_both_numbers_updates_the_surviving_account(clinic):

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, TypeVar
 from consilium.appkit import Answer, ExitStatus
 from consilium.applications.claims.cli.tables import Json, table
 from consilium.applications.claims.formats.input_items import InputItems, Part
+from consilium.client import is_permanent_error
 from consilium.ledger.api import Refused
 
 CONCURRENT_ITEMS_MAX: Final = 64
@@ -37,7 +38,7 @@ async def run_each(
 ) -> list[ItemOutcome]:
     """Run `process` on each item concurrently, and return the outcomes in input order.
 
-    Items with the same `group_key` run in sequence. After an RPC failure, the remaining items are not attempted.
+    Items with the same `group_key` run in sequence. After an RPC outage, the remaining items are not attempted.
     Resubmitting the whole batch is safe because it is idempotent.
     """
     semaphore = asyncio.Semaphore(CONCURRENT_ITEMS_MAX)
@@ -55,7 +56,7 @@ async def run_each(
                         raise rpc_errors[0]
                     outcomes_by_index[index] = await process(items[index])
                 except Refused as refusal:
-                    if refusal.code.startswith("rpc."):
+                    if refusal.code.startswith("rpc.") and not is_permanent_error(refusal):
                         rpc_errors.append(refusal)
                     outcomes_by_index[index] = ItemOutcome(label_of(items[index]), "", {}, refusal=refusal)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
+from consilium.appkit import people
 from consilium.applications.claims.contract import KEPT_MS
 from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
@@ -20,7 +21,9 @@ from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patien
 if TYPE_CHECKING:
     from alembic.operations import Operations
 
-SCHEMA: Final = StoreSchema("claims", legacy="consilium.applications.claims.database.legacy")
+SCHEMA: Final = StoreSchema(
+    "claims", legacy="consilium.applications.claims.database.legacy", after=(people.STORE,)
+)
 
 
 def _key(name: str = "key") -> sa.Column[bytes]:

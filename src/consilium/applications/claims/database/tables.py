@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 import sqlalchemy as sa
 from msgspec.structs import replace
 
+from consilium.appkit import people
 from consilium.applications.claims.database.drafts import DraftTables
 from consilium.applications.claims.database.patient_payments import PatientPaymentTables
 from consilium.applications.claims.database.queue import QueueTables
@@ -145,6 +146,10 @@ class ClaimsTables:
         self.patient_payments = PatientPaymentTables(
             transaction, self._patient_of_cover, self.of_same_patient
         )
+
+    def person(self, account: bytes) -> people.Person:
+        """Return the person who has an account."""
+        return people.person_in(self._transaction, account)
 
     def unattended(self, payer: bytes) -> UnattendedTables:
         """Return the queries of a payer's unattended mode."""

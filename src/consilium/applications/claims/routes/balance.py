@@ -18,7 +18,7 @@ from consilium.formats import Json
 async def patient_balance(context: Context, request: Request) -> Response:
     """Return the patient's unpaid share of the decided claims in each currency, and how many claims leave it open."""
     office, patient = await office_of(context), bytes.fromhex(request.path["id"])
-    accounts = await context.merged_accounts(patient)
+    accounts = (await context.person(patient)).merged
     claims = await office.book.query(
         lambda tables: {
             claim.id: claim

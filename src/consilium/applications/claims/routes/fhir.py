@@ -132,7 +132,7 @@ async def explain_patient(context: Context, request: Request) -> Response:
     """Return a Bundle with the ExplanationOfBenefit of each of a patient's answered claims."""
     office, accounts = (
         await office_of(context),
-        await context.merged_accounts(bytes.fromhex(request.path["id"])),
+        (await context.person(bytes.fromhex(request.path["id"]))).merged,
     )
     claims = await office.book.query(
         lambda tables: [

@@ -13,7 +13,7 @@ from consilium.applications.claims.formats.fhir_patients import NamedPatient, is
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import is_replaced
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.client import in_parts
+from consilium.client import in_parts, is_permanent_error
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
@@ -105,6 +105,8 @@ def is_final(refusal: Refused) -> bool:
 
 def is_outage(refusal: Refused) -> bool:
     """Return whether the node or the database has failed, so that the error says nothing about a card or a draft."""
+    if is_permanent_error(refusal):
+        return False
     return refusal.code.startswith(("rpc.", "database.")) and refusal.code != "database.erased"
 
 

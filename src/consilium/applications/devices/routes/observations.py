@@ -119,7 +119,7 @@ async def _require_subjects(
             device_patients
             and (account := accounts_by_subject.get(reading.person)) is not None
             and account not in device_patients
-            and device_patients.isdisjoint(await context.merged_accounts(account))
+            and device_patients.isdisjoint((await context.person(account)).merged)
         ):
             raise RouteError(OTHER_PATIENT(printed(reading.device[0])), 422, field="Observation.subject")
 

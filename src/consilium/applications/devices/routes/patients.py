@@ -175,7 +175,7 @@ async def trends(context: Context, request: Request) -> Response:
     if patient is None or not await context.visible([patient], completely=True):
         raise RouteError(NOT_A_PATIENT("no such patient is visible to you"), 404)
     since_ms = context.session.clock_ms - request.parameters.days * DAY_MS
-    accounts = sorted(await context.visible(await context.merged_accounts(patient), completely=True))
+    accounts = sorted(await context.visible((await context.person(patient)).merged, completely=True))
     stored_readings = await database.ask(
         lambda transaction: [
             reading

@@ -73,7 +73,7 @@ async def search(context: Context, request: Request) -> Response:
     caller_teams = await own_teams(context)
     accounts = [
         account
-        for account in await context.merged_accounts(patient)
+        for account in (await context.person(patient)).merged
         if account == patient or await context.visible([account], completely=True)
     ]
     patient_threads = await store_of(context).run(

@@ -56,7 +56,7 @@ async def cancel(context: Context, request: Request) -> Response:
 
 async def stop(context: Context, slip: View, patient: bytes) -> SlipStatus:
     """Cancel or suspend one of the institution's prescriptions, update its chart entry, and return its status."""
-    for account in (await context.merged_accounts(patient))[1:]:
+    for account in (await context.person(patient)).other_merged:
         order_ids = {
             chart_entries.order_id(saved_slip.slip()) for saved_slip in await saved_slips_of(context, account)
         }

@@ -157,26 +157,30 @@ async def _take_notice(context: JobContext, notice: members.Notice) -> None:
         if not members.finish(transaction, notice):
             return
         members.add_to_inbox(transaction, item, session.clock_ms)
-        for order_id in slips:
-            restrictions.request(transaction, Restriction(notice.patient, order_id, action, part.time_ms))
+        for account, order_id in slips:
+            restrictions.request(transaction, Restriction(account, order_id, action, part.time_ms))
 
     await store_of(context).run(store, write=True)
 
 
-async def _affected_slips(context: JobContext, notice: members.Notice) -> dict[str, Kept]:
+async def _affected_slips(context: JobContext, notice: members.Notice) -> dict[tuple[bytes, str], Kept]:
     """Return the prescriptions that a notice names, and the earlier ones for that medicine that its sender cannot see.
 
-    Only a reader of a prescription's chart entry knows its order id, so no other member can suspend it.
+    Only a reader of a prescription's chart entry knows its order id, so no other member can suspend it. The
+    result covers all of the person's accounts, and its keys are an account and an order id.
     """
     named_ids = {f"{chart_entries.ID_PREFIX}{order_id.hex()}" for order_id in notice.records}
+    accounts = (await context.person(notice.patient)).accounts
     names = [
         saved_slip.seen.product or saved_slip.seen.medicine
-        for saved_slip in await saved_slips_of(context, notice.patient)
+        for account in accounts
+        for saved_slip in await saved_slips_of(context, account)
         if saved_slip.seen and chart_entries.order_id(saved_slip.slip()) in named_ids
     ]
     return {
-        order_id: saved_slip
-        for order_id, saved_slip in (await open_slips(context, notice.patient)).items()
+        (account, order_id): saved_slip
+        for account in accounts
+        for order_id, saved_slip in (await open_slips(context, account)).items()
         if order_id in named_ids
         # After a change, another prescription may have the very dosage that the prescriber chose.
         or (

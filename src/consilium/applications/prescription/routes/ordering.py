@@ -89,7 +89,7 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     patient = bytes.fromhex(query.patient)
     refill_request = await find_refill_request(context, patient, query.message) if query.message else None
     chart = await context.chart(patient, "MedicationRequest", "Medication")
-    for account in (await context.merged_accounts(patient))[1:]:
+    for account in (await context.person(patient)).other_merged:
         try:
             chart += await context.chart(account, "MedicationRequest", "Medication", permitted_only=True)
         except Refused as refusal:

@@ -61,7 +61,7 @@ async def saved_slips_of(context: JobContext, patient: bytes) -> list[Kept]:
 
 async def merged_slips_of(context: Context, patient: bytes) -> list[Kept]:
     """Return the saved slips of an account and of the accounts that staff have merged with it."""
-    accounts = await context.merged_accounts(patient)
+    accounts = (await context.person(patient)).merged
     return [saved_slip for account in accounts for saved_slip in await saved_slips_of(context, account)]
 
 

@@ -110,7 +110,8 @@ async def of_patient(context: Context, request: Request) -> Response:
     registry, account = DoseRegistry(context), await patient_in_path(context, request)
     async with registry.locked(account) as accounts:
         await charts.read_merged(registry, accounts)
-        rows = [_row(registry, dose) for member in accounts for dose in await registry.of_patient(member)]
+        stored_doses = [dose for member in accounts for dose in await registry.of_patient(member)]
+    rows = [_row(registry, dose) for dose in charts.without_copies(stored_doses)]
     rows.sort(key=lambda row: (row.day, row.against))
     name = (await context.names([account])).get(account, "")
     born = (await charts.patient_of(registry, account)).get("birthDate", "")

@@ -95,6 +95,21 @@ async def read_merged(registry: DoseRegistry, accounts: Sequence[bytes]) -> None
                 raise
 
 
+def without_copies(stored_doses: Sequence[Dose]) -> list[Dose]:
+    """List a dose once if several merged accounts have it. Each certificate stays, so that staff can revoke it."""
+    listed_doses = [dose for dose in stored_doses if dose.state != "awaiting"]
+    for dose in stored_doses:
+        if dose.state == "awaiting" and not any(
+            other.account != dose.account
+            and other.state != "revoked"
+            and (other.vaccination.day, other.vaccination.codes, other.vaccination.lot)
+            == (dose.vaccination.day, dose.vaccination.codes, dose.vaccination.lot)
+            for other in listed_doses
+        ):
+            listed_doses.append(dose)
+    return listed_doses
+
+
 async def patient_of(registry: DoseRegistry, account: bytes) -> dict[str, Any]:
     """Read a patient's Patient resource from their chart, subject to the gateway's access checks."""
     own_did = did_of_identity(registry.session.chain_id, registry.session.identity)

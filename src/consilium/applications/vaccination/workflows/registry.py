@@ -78,7 +78,7 @@ class DoseRegistry:
     async def locked(self, account: bytes) -> AsyncIterator[list[bytes]]:
         """Lock the doses of an account and its merged accounts, and yield those accounts. Raises `erasure.erased`."""
         database = self.context.database
-        accounts = await self.context.merged_accounts(account)
+        accounts = [account, *(await self.context.person(account)).other_merged]
         async with AsyncExitStack() as locks:
             for lock_index in sorted({database.patient_ref(member)[0] % LOCKS for member in accounts}):
                 await locks.enter_async_context(
@@ -132,7 +132,7 @@ class DoseRegistry:
 
     async def in_stored_account(self, dose: Dose, *, by_order: bool = False) -> Dose:
         """Return a dose under the merged account that already has it, if any, so that it is not stored twice."""
-        accounts = await self.context.merged_accounts(dose.account)
+        accounts = [dose.account, *(await self.context.person(dose.account)).other_merged]
         stored_doses = [
             stored_dose
             for account in (accounts if len(accounts) > 1 else ())

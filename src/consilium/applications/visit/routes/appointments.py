@@ -151,7 +151,7 @@ async def search(context: Context, request: Request) -> Worklist:
     accounts = {
         account.hex()
         for patient in query.patient
-        for account in await context.merged_accounts(bytes.fromhex(patient))
+        for account in (await context.person(bytes.fromhex(patient))).merged
     }
     return await _search(context, replace(query, patient=sorted(accounts)))
 
@@ -400,7 +400,7 @@ async def _replacing(context: Context, appointment: Appointment, earlier_visit: 
         return moved  # An earlier attempt of this request has already moved the appointment.
     if (
         earlier is None
-        or earlier.patient not in await context.merged_accounts(appointment.patient)
+        or earlier.patient not in (await context.person(appointment.patient)).merged
         or earlier.status not in ("booked", "no-show")
     ):
         raise _invalid("replaces", "the patient has no such appointment that can be moved")

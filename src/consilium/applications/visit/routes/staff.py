@@ -12,7 +12,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Desk, sensitive_terms, staff_actions
+from consilium.appkit import Desk, people, sensitive_terms, staff_actions
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.model.appointment import Id as Id
 from consilium.applications.visit.workflows import worklist
@@ -129,7 +129,11 @@ async def own_appointments(desk: Desk, query: worklist.Query) -> worklist.Workli
     """List the clinician's own appointments. Unlike the route, this needs no role of the application."""
     if desk.database is None:
         raise contract.NOT_THE_CLINIC("only a gateway can list appointments")
-    own_query = msgspec.structs.replace(query, clinician=desk.person.hex())
+    persons = await people.People(desk.session, desk.database).of_many(
+        list(map(bytes.fromhex, query.patient))
+    )
+    accounts = sorted({account.hex() for person in persons.values() for account in person.merged})
+    own_query = msgspec.structs.replace(query, patient=accounts, clinician=desk.person.hex())
     return await worklist.search(desk, desk.database, own_query, has_diagnoses=False)
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consilium.client.content_ids import content_ids_in, is_content, is_listing
 from consilium.client.documents import listings
+from consilium.client.linking import blocks
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import (
     COPIED_POLL_S,
@@ -127,6 +128,8 @@ async def read_chart(
         async for slice_ in slice_stream:
             slices.append(slice_)
     except Refused as refusal:
+        if refusal.code == "links.blocked":
+            return Chart((), ())
         if not partial:
             opened_count = sum(len(slice_.opened) for slice_ in slices)
             advice = (
@@ -344,7 +347,7 @@ async def read_patient(
 
     Raises:
         Refused: as `read_records`, after all readable records; `records.unknown_compartment` if the patient has no
-            compartments.
+            compartments; `links.blocked` on finding a link to an account in which she has blocked the reader.
     """
     accounts, first_error = [patient], None
     for account in accounts:
@@ -363,9 +366,9 @@ async def read_patient(
                 with_files=with_files,
             )
             async for slice_ in slice_stream:
-                linked_accounts = [
-                    link.other for link in await linking.found(session, slice_.opened) if link.stands
-                ]
+                links = [link for link in await linking.found(session, slice_.opened) if link.stands]
+                await blocks.require_unblocked(session, purpose, account, [link.link for link in links])
+                linked_accounts = [link.other for link in links]
                 if linked:
                     accounts.extend(
                         linked_account for linked_account in linked_accounts if linked_account not in accounts

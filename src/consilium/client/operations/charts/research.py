@@ -186,6 +186,8 @@ async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Reso
                 resource for record in slice_.opened for resource in resources(record.payload)
             ]
     except Refused as refusal:
+        if refusal.code == "links.blocked":
+            return None
         if refusal.code != "records.unknown_compartment":
             raise
     return chart_resources if is_allowed else None

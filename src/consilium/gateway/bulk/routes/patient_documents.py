@@ -15,7 +15,7 @@ from consilium.gateway.bulk.docref import SUMMARY_PREFIX, documents, has_summary
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.summary.document import PROFILES, summarize
 from consilium.gateway.charts.links import link_notices, link_warnings
-from consilium.gateway.charts.merged import joined, with_merged
+from consilium.gateway.charts.merged import as_one_chart, with_other_accounts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.token_limits import (
     may_read,
@@ -56,8 +56,8 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
         _require_supported_profile(parameters)
         charts, gate = charts_of(request, dependencies.charts), request.app[GATE]
         chart = await charts.open(requester, chart_of(request.match_info["id"]))
-        person_charts = await with_merged(charts, gate, requester, chart)
-        chart = await asyncio.to_thread(joined, person_charts, has_one_subject=True)
+        person_charts = await with_other_accounts(charts, gate, requester, chart)
+        chart = await as_one_chart(person_charts)
         for entry in chart:  # The narrative may quote any readable resource.
             if may_read(requester, entry.type):
                 declare_entry(entry)
@@ -86,7 +86,10 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             patient = await request.app[SENDERS].chart_id(requester, "Patient", patient)
         types, on_demand, base = parameters.all_values("type"), parameters.flag("on-demand"), base_of(request)
         start, end = parameters.time("start"), parameters.time("end")
-        chart = await charts_of(request, dependencies.charts).open(requester, chart_of(patient))
+        charts = charts_of(request, dependencies.charts)
+        chart = await charts.open(requester, chart_of(patient))
+        person_charts = await with_other_accounts(charts, request.app[GATE], requester, chart)
+        chart = await as_one_chart(person_charts)
         matching_documents = (
             [] if on_demand or parameters.all_values("profile") else documents(chart, types, start, end)
         )
@@ -100,7 +103,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
         bundle_entries = [
             *entries,
             *ignored_entries(parameters.ignored),
-            *await link_warnings(request.app[GATE], requester, chart),
+            *await link_warnings(request.app[GATE], requester, *person_charts),
         ]
         bundle = searchset(bundle_entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)

@@ -11,7 +11,7 @@ from typing import Final
 
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import LinkedAccounts
-from consilium.gateway.charts.merged import without_blocked
+from consilium.gateway.charts.merged import other_accounts, without_blocked
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
@@ -36,11 +36,13 @@ async def open_readable_charts(
     patients_in_scope = covered_patients(requester, patients)
     for start in range(0, len(patients_in_scope), OPENED_AT_ONCE):
         batch = await charts.open_many(requester, patients_in_scope[start : start + OPENED_AT_ONCE])
-        # The ledger has opened these charts, but it knows no block that reaches them through a merge.
-        merged_accounts = await gate.merged_patients(requester, [chart.patient for chart in batch])
-        hidden_accounts = await gate.hidden_patients(requester, merged_accounts) if merged_accounts else set()
+        # The ledger has opened these charts, but it knows no block that reaches them through a merge or a link.
+        joined_accounts = [
+            chart.patient for chart in batch if await other_accounts(gate, requester, chart.patient)
+        ]
+        hidden_accounts = await gate.hidden_patients(requester, joined_accounts) if joined_accounts else set()
         yield [
-            await without_blocked(gate, requester, chart) if chart.patient in merged_accounts else chart
+            await without_blocked(gate, requester, chart) if chart.patient in joined_accounts else chart
             for chart in batch
             if chart.patient not in hidden_accounts
         ]

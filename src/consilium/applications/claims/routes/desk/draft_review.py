@@ -197,14 +197,17 @@ def form_lines(visit: Visit, lines: tuple[DraftLine, ...]) -> tuple[FormLine, ..
 
 
 def _load(tables: ClaimsTables, draft: Draft) -> _StoredData:
-    cards = tables.drafts.cards_of(draft.visit.patient)
+    accounts = tables.person(draft.visit.patient).merged
+    cards = [card for account in accounts for card in tables.drafts.cards_of(account)]
     numbered_claims: list[KnownClaim] = []
     for index in count():
         if not (claims := tables.claims((draft.claim_number(index),), "value")):
             break
         numbered_claims += claims
     # A card that this institution issued as the payer counts only if the patient has shared it.
-    known_covers = [cover for cover in tables.covers_of(draft.visit.patient) if cover.card is None]
+    known_covers = [
+        cover for account in accounts for cover in tables.covers_of(account) if cover.card is None
+    ]
     known_covers += tables.covers([draft.coverage], "reference") if draft.coverage else []
     card_codes = [*(card.look for card in cards), *(claim.look for claim in numbered_claims)]
     known_covers += filter(None, map(tables.cover, card_codes))

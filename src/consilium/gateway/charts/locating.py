@@ -1,0 +1,86 @@
+"""Find a resource's chart from its id, whatever the gateway has in memory.
+
+A resource has the id of its first record, and the ledger names that record's patient. The caller opens the chart as a
+search would.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from consilium.client.session import Session
+from consilium.contracts.records.records import COMPARTMENTS, RECORDS
+from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.file_entries import DOCUMENT_PREFIX
+from consilium.gateway.charts.merged import without_blocked
+from consilium.gateway.charts.prediction import LedgerAccessPredictor
+from consilium.gateway.charts.pressures import panel_id
+from consilium.gateway.charts.provenance import PREFIX
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.token_limits import covers_patient
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_node_error
+
+_RESOURCE_ID: Final = re.compile(rf"(?:{PREFIX}|{DOCUMENT_PREFIX})?([0-9a-f]{{32}})")
+
+
+def not_found_error(resource_type: str, resource_id: str) -> Refused:
+    """Return the error for an unknown id, which is also the error for a forbidden one."""
+    return Refused(
+        "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you can open"
+    )
+
+
+async def patient_of_record(session: Session, record_id: bytes) -> bytes | None:
+    """Return the account that has a record, or None if the ledger does not know the record."""
+    record = await session.state(RECORDS, record_id)
+    compartment = None if record is None else await session.state(COMPARTMENTS, record.compartment)
+    return None if compartment is None else compartment.patient
+
+
+async def open_by_resource_ids(
+    charts: Charts, gate: Gate, requester: FhirRequester, resource_ids: Iterable[str]
+) -> list[OpenChart]:
+    """Open the charts of stored or derived resources. A forbidden id adds no chart, exactly like an unknown one.
+
+    Raises:
+        Refused: as `Charts.open`, except for `gateway.denied`.
+    """
+    opened_charts = []
+    for patient, record_ids in (await _records_by_patient(requester, resource_ids)).items():
+        try:
+            if await gate.hidden_patients(requester, [patient]):
+                request_facts.report_refusal([patient])
+                continue
+            chart = await charts.open(requester, patient)
+            opened_charts.append(await without_blocked(gate, requester, chart))
+        except Refused as refusal:
+            # Asking for a reason would confirm that a forbidden record exists.
+            is_forbidden = refusal.code == "gateway.denied" or (
+                refusal.code == "gateway.reason_required"
+                and not await LedgerAccessPredictor(requester.session.rpc).readable(requester, record_ids)
+            )
+            if not is_forbidden:
+                raise
+    return opened_charts
+
+
+async def _records_by_patient(
+    requester: FhirRequester, resource_ids: Iterable[str]
+) -> dict[bytes, list[bytes]]:
+    matches = [_RESOURCE_ID.fullmatch(panel_id(resource_id)) for resource_id in resource_ids]
+    record_ids_by_patient: dict[bytes, list[bytes]] = {}
+    for record_id in dict.fromkeys(bytes.fromhex(match[1]) for match in matches if match):
+        try:
+            patient = await patient_of_record(requester.session, record_id)
+        except Refused as refusal:
+            if not is_node_error(refusal):
+                raise
+            raise Refused("gateway.unreachable", str(refusal)) from None
+        if patient is not None and covers_patient(requester, patient):
+            record_ids_by_patient.setdefault(patient, []).append(record_id)
+    return record_ids_by_patient

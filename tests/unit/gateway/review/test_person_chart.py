@@ -1,0 +1,125 @@
+"""A person's accounts form one chart, and a resource's id works without an earlier search."""
+
+import json
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+
+from consilium.client.operations.charts import linking, unlinking
+from consilium.client.operations.network.history import records_of
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.staff.reasons import AccessReasons
+from tests.unit.gateway.review import test_merge_routes
+from tests.unit.gateway.writes.desk import pulse
+
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
+
+clinic = test_merge_routes.clinic
+
+
+async def record_pulse(clinic, account, beats=61):
+    """Record a pulse, and return its id. The gateway then has no chart in memory."""
+    identifier = {"system": "urn:oid:2.999.8", "value": str(beats)}
+    resource = pulse(f"Patient/{account}", beats, identifier=[identifier])
+    _, observation = await clinic.desk.send("POST", "Observation", resource, 201)
+    await clinic.desk.record()
+    return observation["id"]
+
+
+async def join(clinic, relation):
+    """Merge or link the accounts, and return the function that separates them."""
+    if relation == "merged":
+        await clinic.merge()
+        return lambda: clinic.staff("merges/1/undo", {"reason": "They are cousins"})
+    care, store = clinic.desk.care, ManagedWallets(clinic.database)
+    wallets = [
+        store.open(store.of_account(bytes.fromhex(account)), lambda: "")
+        for account in (clinic.kept, clinic.retired)
+    ]
+    clinic.desk.writes.charts.on_link = clinic.gate.add_link
+    await linking.link(care.north, *wallets, "She came with both cards.")
+    await care.tick()
+
+    async def unlink():
+        lines = await records_of(care.rpc, wallets[1].identity)
+        await unlinking.unlink(care.north, *wallets, {line.later: False for line in lines if line.later})
+        await care.tick()
+
+    return unlink
+
+
+@pytest.mark.parametrize("blocking_account", ["kept", "retired"])
+async def test_an_id_works_with_an_empty_cache_and_a_forbidden_id_looks_unknown(clinic, blocking_account):
+    desk, record_id, unknown_id = clinic.desk, await record_pulse(clinic, clinic.kept), "ab" * 16
+    paths = [
+        "Observation/{}",
+        "Observation/{}/_history",
+        "Observation/{}/_history/1",
+        "Binary/{}",
+        "Provenance/ledger-{}",
+        "Observation?_id={}",
+    ]
+
+    async def read(path, resource_id):
+        desk.writes.charts.close_all()
+        response, body = await desk.endpoint.ask("GET", path.format(resource_id))
+        return response.status, body.decode().replace(resource_id, "ID")
+
+    # The queue does not know a record that another institution wrote.
+    with mock.patch.object(desk.writes.queue, "find", mock.AsyncMock(return_value=None)):
+        for path in paths:
+            status, body = await read(path, record_id)
+            assert (status, "8867-4" in body or "Observation/ID" in body) == (200, True), path
+    await clinic.merge()
+    await clinic.block(getattr(clinic, blocking_account), await clinic.log_in_as_lee())
+    for path in paths:
+        assert await read(path, record_id) == await read(path, unknown_id), path
+    desk.log_in("reader")
+    await desk.send("DELETE", f"Observation?_id={record_id}", None, 204)
+
+
+@pytest.mark.parametrize("relation", ["merged", "linked"])
+async def test_a_launch_reads_and_updates_the_other_accounts_record_in_place(clinic, relation):
+    desk, subject = clinic.desk, {"reference": f"Patient/{clinic.kept}"}
+    await record_pulse(clinic, clinic.kept, 50)
+    record_id = await record_pulse(clinic, clinic.retired)
+    separate = await join(clinic, relation)
+    desk.log_in("launched", "patient/*.cruds", clinic.kept)
+    page = await desk.endpoint.get("Observation?_count=1&_include=Observation:patient")
+    assert page["total"] == 2
+    # The linked account has no consent, so it shows only this hospital's records.
+    assert ("does not include in full" in json.dumps(page)) == (relation == "linked")
+    assert [match["subject"] for match in await desk.search("Observation")] == [subject] * 2
+    desk.writes.charts.close_all()
+    observation = await desk.endpoint.get(f"Observation/{record_id}")
+    assert observation["subject"] == subject
+    assert (await desk.put(observation, 200))["meta"]["versionId"] == "1"
+    correction = pulse(subject, 62, identifier=observation["identifier"])
+    await desk.send(
+        "PUT", f"Observation?patient={clinic.kept}&identifier=urn:oid:2.999.8|61", correction, 200
+    )
+    await desk.record()
+    desk.log_in("reader")
+    assert len(await desk.search(f"Observation?patient={clinic.kept},{clinic.retired}")) == 2
+    page = await desk.endpoint.get(f"Observation?patient={clinic.kept}&_count=1")
+    await separate()
+    assert await desk.search(page["link"][1]["url"].partition("/fhir/")[2]) == []
+    await desk.put(observation | {"valueInteger": 63}, 200)
+    await desk.record()
+    (stored,) = await desk.search(f"Observation?patient={clinic.retired}")
+    assert (stored["id"], stored["valueInteger"], stored["meta"]["versionId"]) == (record_id, 63, "3")
+    assert len(await desk.search(f"Observation?patient={clinic.kept}")) == 1
+
+
+async def test_one_stated_reason_serves_the_whole_person(clinic):
+    await record_pulse(clinic, clinic.retired)
+    await clinic.merge()
+    await clinic.log_in_as_lee()
+    desk, path = clinic.desk, f"Observation?patient={clinic.kept}"
+    reasons = AccessReasons(desk.care.north, clinic.database, clinic.gate.linked_accounts)
+    desk.writes.charts._require_reason = reasons.require
+    assert b"reason_required" in (await desk.endpoint.ask("GET", path))[1]
+    requester = replace(desk.endpoint.askers.one, stated_reason="She phoned about her pulse")
+    await reasons.require(requester, bytes.fromhex(clinic.kept))
+    assert len(await desk.search(path)) == 1
