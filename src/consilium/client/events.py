@@ -42,6 +42,16 @@ class Bookmark(NamedTuple):
         return f"{self.position}@{self.generation}" if self.generation else str(self.position)
 
     @classmethod
+    def parse(cls, text: str) -> Bookmark:
+        """Parse a bookmark's text, without checking for later recoveries as `resume` does. Raises ValueError."""
+        position, _, generation = text.partition("@")
+        return cls(Cursor.parse(position), int(generation or 0))
+
+    def is_after(self, other: Bookmark) -> bool:
+        """Return whether this bookmark is further than another. One that a later recovery has rewound is further."""
+        return (self.generation, self.position) > (other.generation, other.position)
+
+    @classmethod
     async def resume(cls, rpc: RpcClient, stored: str | None) -> Bookmark:
         """Parse a stored bookmark, and rewind it if its block was discarded. None starts before the first event.
 
@@ -49,8 +59,7 @@ class Bookmark(NamedTuple):
             ValueError: `stored` is not the text of a bookmark or of a position.
             Refused: `rpc.*`.
         """
-        text, _, generation = (stored or "").partition("@")
-        bookmark = cls(Cursor.parse(text) if stored else BEFORE_ALL, int(generation or 0))
+        bookmark = cls.parse(stored) if stored else cls(BEFORE_ALL)
         fork = await fork_since(rpc, bookmark.generation)
         return bookmark if fork is None else fork.at(min(bookmark.position, fork.position))
 

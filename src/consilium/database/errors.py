@@ -19,6 +19,12 @@ AREAS: Final = {
             "Give a short reason. It is stored with the merge.",
         ),
     },
+    "Background jobs": {
+        "jobs.timeout": CatalogueEntry(
+            "An item of a background job was not finished in time.",
+            "The job tries the item again by itself. If that keeps failing, check the nodes that the item needs.",
+        ),
+    },
     "The institution's database": {
         "database.unreachable": CatalogueEntry(
             "The database server did not answer, refused the login or is a standby, or the database file cannot be "

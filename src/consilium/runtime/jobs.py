@@ -1,0 +1,247 @@
+"""Run a process's background jobs, and keep the status of each.
+
+    runner = JobRunner([Periodic("exports", 60.0, exports.sweep), Service("charts", watcher.run, is_critical=True)])
+    await runner.run()
+
+A failure affects only its own job, which the runner logs and starts again. A *critical* job ends access to records, so
+its failure stops the process instead. `database.jobs` adds the jobs that work through items: followers of the ledger
+and work queues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
+from typing import Final, NoReturn, Protocol, TypeVar
+
+import msgspec
+import structlog
+
+from consilium.ledger.errors import Refused, sole_error
+from consilium.runtime.clock import monotonic_s, wall_ms
+from consilium.runtime.logging.throttle import LogThrottle
+from consilium.runtime.periodic import Tolerance, periodically
+from consilium.runtime.retry import RESTART, Retry
+from consilium.runtime.transient_errors import Nature, nature_of
+
+RECOVERED_AFTER_S: Final = 30.0
+"""A restarted job counts as recovered after running this long."""
+RESUME_AFTER_OUTAGE_S: Final = 2.0
+
+_Result = TypeVar("_Result")
+_log = structlog.get_logger("consilium.jobs")
+
+
+class JobStatus(msgspec.Struct, frozen=True):
+    """What one process knows about one of its jobs. It names no patient.
+
+    Attributes:
+        last_success_ms: When the job last worked, or None if it has not worked since the process started.
+        last_error: The code of the error that keeps the whole job from working, or an empty string.
+        failing_since_ms: When that series of errors began.
+        waiting_since_ms: Since when the oldest item that is due has been waiting, or None if there is none.
+    """
+
+    name: str
+    is_critical: bool = False
+    last_success_ms: int | None = None
+    last_error: str = ""
+    failing_since_ms: int | None = None
+    waiting_since_ms: int | None = None
+
+
+def code_of(error: BaseException) -> str:
+    """Return an error's code, or the name of its type. Unlike its message, neither can contain personal data."""
+    return error.code if isinstance(error, Refused) else type(error).__name__
+
+
+def is_transient(error: BaseException) -> bool:
+    """Return whether an error may pass by itself. An unexpected exception is a bug, which does not."""
+    return isinstance(error, Refused) and nature_of(error) is not Nature.FINAL
+
+
+async def in_own_task(work: Awaitable[_Result]) -> _Result:
+    """Await work for a loop that tolerates any exception. Raise CancelledError exactly if the loop is cancelled.
+
+    Work that fails while it is being cancelled raises its own error, which would keep the loop running. Work that
+    awaits a cancelled task raises CancelledError, which would end the loop silently.
+    """
+    caller = asyncio.current_task()
+    cancel_count = caller.cancelling() if caller else 0
+    try:
+        return await asyncio.ensure_future(work)
+    except (Exception, asyncio.CancelledError) as error:
+        if caller and caller.cancelling() > cancel_count:
+            raise asyncio.CancelledError from error
+        if isinstance(error, asyncio.CancelledError):
+            raise RuntimeError("the work awaited a task that was cancelled") from error
+        raise
+
+
+class JobProgress:
+    """Receives a running job's successes and failures, and logs each kind of failure at a limited rate."""
+
+    def __init__(self, name: str, *, is_critical: bool = False) -> None:
+        self.status = JobStatus(name, is_critical)
+        self._throttle = LogThrottle()
+
+    def note_success(self) -> None:
+        """Record that the job has finished a round or an item, or has found nothing to do."""
+        if self.status.last_error:
+            _log.info("jobs.recovered", job=self.status.name)
+            self._throttle = LogThrottle()
+        self._update(last_success_ms=wall_ms(), last_error="", failing_since_ms=None)
+
+    def note_failure(self, error: BaseException) -> None:
+        """Record an error that keeps the whole job from working."""
+        self._log_error("jobs.paused", error)
+        self._update(last_error=code_of(error), failing_since_ms=self.status.failing_since_ms or wall_ms())
+
+    def note_item_failure(self, error: BaseException) -> None:
+        """Log an error that affects one item."""
+        self._log_error("jobs.item_delayed" if is_transient(error) else "jobs.item_failed", error)
+
+    def note_waiting(self, since_ms: int | None) -> None:
+        """Record since when the oldest item that is due has been waiting, or None if none is."""
+        self._update(waiting_since_ms=since_ms)
+
+    def _update(self, **values: object) -> None:
+        self.status = msgspec.structs.replace(self.status, **values)
+
+    def _log_error(self, event: str, error: BaseException) -> None:
+        if (suppressed_count := self._throttle.due((event, code_of(error)))) is None:
+            return
+        fields = {"job": self.status.name, "code": code_of(error), "suppressed": suppressed_count}
+        if isinstance(error, Refused):
+            _log.warning(event, detail=error.detail, **fields)
+        else:
+            _log.error(event, exc_info=error, **fields)
+
+
+class BackgroundJob(Protocol):
+    """The declaration of a job. Its name is unique in its process."""
+
+    @property
+    def name(self) -> str:
+        """The name that operators see, such as `inbox.checks`."""
+
+    @property
+    def is_critical(self) -> bool:
+        """Whether the process must stop if `run` fails."""
+
+    async def run(self, progress: JobProgress) -> object:
+        """Work until cancelled. If this raises an exception or returns, the runner calls it again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Periodic:
+    """Work that repeats `interval_s` after its last round has ended, or after the `Pause` that the round returns.
+
+    A failed round is repeated after the interval, or after the delay of `backoff`. A critical job survives only an
+    error that may pass. See `runtime.periodic.periodically` for `wait_first` and `rest_factor`.
+    """
+
+    name: str
+    interval_s: float
+    work: Callable[[], Awaitable[object]]
+    _: KW_ONLY
+    wait_first: bool = True
+    rest_factor: float = 0.0
+    backoff: Retry | None = None
+    is_critical: bool = False
+
+    async def run(self, progress: JobProgress) -> NoReturn:
+        """Run rounds until cancelled."""
+
+        async def run_round() -> object:
+            round_result = await in_own_task(self.work())
+            progress.note_success()
+            return round_result
+
+        def report(error: Exception) -> None:
+            if self.is_critical and not is_transient(sole_error(error)):
+                raise error
+            progress.note_failure(sole_error(error))
+
+        await periodically(
+            self.interval_s,
+            run_round,
+            wait_first=self.wait_first,
+            rest_factor=self.rest_factor,
+            tolerance=Tolerance((Exception,), lambda failure: report(failure.error), self.backoff),
+        )
+
+    async def run_once(self) -> None:
+        """Run one round now, and raise its error. Tests and the simulator call this instead of `run`."""
+        await self.work()
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """Work with a loop and an error policy of its own, such as the audit spool. It works for as long as it runs."""
+
+    name: str
+    serve: Callable[[], Awaitable[object]]
+    _: KW_ONLY
+    is_critical: bool = False
+
+    async def run(self, progress: JobProgress) -> None:
+        """Serve until cancelled."""
+
+        async def note_running() -> None:
+            progress.note_success()
+
+        if not progress.status.last_error:
+            progress.note_success()
+        heartbeat = asyncio.create_task(periodically(RECOVERED_AFTER_S, note_running, wait_first=True))
+        try:
+            await self.serve()
+        finally:
+            heartbeat.cancel()
+
+
+class JobRunner:
+    """Runs one process's jobs. Raises ValueError if two of them have the same name."""
+
+    def __init__(self, jobs: Iterable[BackgroundJob] = ()) -> None:
+        self.jobs: list[BackgroundJob] = []
+        self._progress_by_name: dict[str, JobProgress] = {}
+        self.add(*jobs)
+
+    def add(self, *jobs: BackgroundJob) -> None:
+        """Declare more jobs, before `run` is called."""
+        for job in jobs:
+            if job.name in self._progress_by_name:
+                raise ValueError(f"two background jobs are called {job.name}")
+            self._progress_by_name[job.name] = JobProgress(job.name, is_critical=job.is_critical)
+            self.jobs.append(job)
+
+    def status(self) -> list[JobStatus]:
+        """Return the status of each job, in the order of their declaration."""
+        return [progress.status for progress in self._progress_by_name.values()]
+
+    async def run(self) -> None:
+        """Run all jobs until cancelled. If a critical job fails, cancel the others and raise its error."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                for job in self.jobs:
+                    group.create_task(self._keep_running(job), name=job.name)
+        except ExceptionGroup as errors:
+            raise sole_error(errors) from None
+
+    async def _keep_running(self, job: BackgroundJob) -> NoReturn:
+        progress, failure_count = self._progress_by_name[job.name], 0
+        while True:
+            started_s = monotonic_s()
+            try:
+                await in_own_task(job.run(progress))
+                raise RuntimeError(f"the job {job.name} ended unexpectedly")
+            except Exception as error:
+                progress.note_failure(cause := sole_error(error))
+                if job.is_critical:
+                    raise
+            failure_count = 1 if monotonic_s() - started_s > RECOVERED_AFTER_S else failure_count + 1
+            await asyncio.sleep(
+                RESUME_AFTER_OUTAGE_S if is_transient(cause) else RESTART.delay_s(failure_count)
+            )
