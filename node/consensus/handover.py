@@ -85,10 +85,13 @@ class HandoverCourier:
         ][-KEYS_PER_PEER_MAX:]
 
     def _find_handovers(self) -> None:
-        """Read the new changes of the validator set. Pruning keeps their certificates."""
+        """Read the new changes of the validator set, whose certificates pruning keeps, and the tip.
+
+        The tip is the handover if only observers have joined the founder.
+        """
         store = self._executor.store
         tip_height = store.tip.height
-        for height in store.set_changes(self._searched_height, tip_height + 1):
+        for height in (*store.set_changes(self._searched_height, tip_height), tip_height):
             with contextlib.suppress(Refused):
                 header, certificate = store.header(height), store.certificate(height)
                 if certificate is not None and len(certificate.seals) == 1:

@@ -19,7 +19,7 @@ from consilium.node.consensus.forks import HANDOVER_ALARM_S, Forked
 from consilium.node.consensus.handover import CHECKS_PER_S_MAX, HandoverCourier
 from consilium.node.consensus.joining import Joining
 from consilium.node.peers.messages import LIMITS, Kind
-from consilium.p2p.invitees import InviteeGate
+from consilium.p2p.invitees import InviteeGate, InviteeRequestFailed
 from consilium.p2p.policy import Address
 from consilium.testkit.memory.chain import BLOCK_MS, START_MS, until
 from tests.unit.node.consensus.fork_fixtures import RIVAL_BLOCK_MS, WatchedNode
@@ -169,12 +169,34 @@ async def test_a_member_delivers_the_handover_only_to_a_suspect_peer(symptom, mo
     )
 
     async def visit(courier_key, chain_id, host_key, address, body):
-        assert (host_key, address) == (old_image.key.public, ADDRESS)
+        assert address == ADDRESS
+        if host_key != old_image.key.public:
+            raise InviteeRequestFailed("the host has another key", {})
         await old_image.watch.check_handover(body)
 
     monkeypatch.setattr(handover, "visit", visit)
     await HandoverCourier(member.executor, mesh, member.watch)._run_round()
     assert old_image.replica.can_vote == (symptom == "none")
+
+
+@pytest.mark.parametrize(("founder_height", "keeps_voting"), [(2, False), (5, True), (7, True)])
+async def test_an_observer_delivers_its_tip_to_a_founder_that_refuses_it(
+    founder_height, keeps_voting, monkeypatch
+):
+    observer, node = WatchedNode(None, 5, validator_count=1), founder(founder_height)
+    mesh = SimpleNamespace(
+        key=observer.key.public,
+        couriers=InviteeGate(),
+        refusing_peers=lambda: {node.key.public: ADDRESS},
+        peers=list,
+    )
+
+    async def visit(courier_key, chain_id, host_key, address, body):
+        await node.watch.check_handover(body)
+
+    monkeypatch.setattr(handover, "visit", visit)
+    await HandoverCourier(observer.executor, mesh, observer.watch)._run_round()
+    assert node.replica.can_vote == keeps_voting
 
 
 async def add_validator(node):
