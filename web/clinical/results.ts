@@ -44,6 +44,11 @@ const FLAG_NAMES: Record<string, string> = {
   kritisch: "AA", "kritisch hoch": "HH", "kritisch niedrig": "LL", hoch: "H", erhoht: "H", niedrig: "L", erniedrigt: "L",
 };
 
+const NORMAL_RANGE_NAMES = ["normal", "normal range", "reference range"];
+const NUMBER = String.raw`([-+]?[0-9]+(?:\.[0-9]+|,[0-9]{1,2})?)`;
+/** A range such as `0.6-1.2`, `<5` or `>60 mL/min`. A comma before three digits is ambiguous, so it does not match. */
+const RANGE_TEXT = new RegExp(String.raw`^(?:${NUMBER} *[-\u2013] *${NUMBER}|(?:<=?|\u2264) *${NUMBER}|(?:>=?|\u2265) *${NUMBER}) *([^\s0-9.,]\S*)?$`);
+
 export const unitCode = (quantity: unknown): string => text(object<Quantity>(quantity).code) || text(object<Quantity>(quantity).unit);
 const levelRank = ({ level }: Interpretation) => LEVELS.findIndex(([name]) => name === level);
 
@@ -61,10 +66,22 @@ function recordedFlag(formats: Formats, concept: unknown): Interpretation {
   return { level, direction, code, text: name ? qualified(name, isRestated ? "" : written) : conceptText(formats, concept), derived: false };
 }
 
+/** Returns a range with the limits that its text states, if it has no others. HL7 v2 sends only a text. */
+function withLimits(range: Json): Json {
+  const match = RANGE_TEXT.exec(text(range.text).trim());
+  if (!match || range.low || range.high) return range;
+  const [, low, high, below, above, unit] = match;
+  const limit = (number?: string) => (number ? { value: Number(number.replace(",", ".")), unit } : {});
+  return { low: limit(low ?? above), high: limit(high ?? below) };
+}
+
+/** Returns a unit in one spelling, because laboratories write the litre as `l` or `L`. */
+const unitName = (quantity: unknown) => unitText(quantity).replaceAll(/l\b/g, "L");
+
 /** Compares a value with its range. It concludes nothing if the units differ, or if a comparator leaves the answer open. */
 function derivedFlag({ language }: Formats, quantity: Json, limits: Json): Interpretation | null {
   const [value, comparator] = [magnitude(quantity), text(quantity.comparator)];
-  const limit = (bound: unknown) => (!unitCode(bound) || unitCode(bound) === unitCode(quantity) || unitText(bound) === unitText(quantity) ? magnitude(bound) : null);
+  const limit = (bound: unknown) => (!unitCode(bound) || unitCode(bound) === unitCode(quantity) || unitName(bound) === unitName(quantity) ? magnitude(bound) : null);
   const [low, high] = [limit(limits.low), limit(limits.high)];
   if (value === null) return null;
   const isHigh = high !== null && (comparator === ">" ? value >= high : ["", ">="].includes(comparator) && value > high);
@@ -83,7 +100,7 @@ function referenceRangeText(formats: Formats, writer: FactWriter, value: Json): 
     ...list(range.appliesTo).map((group) => conceptText(formats, group)), age && `${formats.language.word(ELEMENTS, "age")} ${age}`);
 }
 
-const isNormalRange = (range: Json) => !range.type || codes(range.type).includes("normal");
+const isNormalRange = (range: Json) => !range.type || codes(range.type).includes("normal") || NORMAL_RANGE_NAMES.includes(fold(recordedName(range.type)));
 
 /** Describes the value[x] of an observation or component. */
 export function measure(formats: Formats, writer: FactWriter, value: Json): Measurement {
@@ -96,7 +113,7 @@ export function measure(formats: Formats, writer: FactWriter, value: Json): Meas
   const normal = ranges.filter(isNormalRange);
   const limits = normal.length === 1 && !normal[0].appliesTo && !normal[0].age ? normal[0] : {};
   const flags = list(holder.interpretation).map((concept) => recordedFlag(formats, concept)).filter((flag) => flag.text).sort((a, b) => levelRank(a) - levelRank(b));
-  const derived = flags.every(({ level }) => level === "other") ? derivedFlag(formats, quantity, limits) : null;
+  const derived = flags.every(({ level }) => level === "other") ? derivedFlag(formats, quantity, withLimits(limits)) : null;
   const all = derived ? [derived, ...flags] : flags;
   const shown = hasValue ? writer.member(holder, key) || writer.unreadable() : key || reason ? qualified(formats.language.phrase("noValue"), reason) : "";
   const isPressure = [SYSTOLIC, DIASTOLIC].includes(loincCode(holder.code)) && unitText(quantity) === "mmHg";

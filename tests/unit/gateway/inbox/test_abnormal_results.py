@@ -8,6 +8,7 @@ from consilium.gateway.inbox.delivery import order_name_of
 from consilium.gateway.inbox.views import item_view
 from tests.unit.gateway.inbox.fixtures import CREATININE, FLAGS, result
 from tests.unit.gateway.inbox.practice import FAMILY_DOCTOR, MOSS, NOW, ORDER, ORDER_NUMBER, Practice
+from tests.unit.ingest.readers.hl7v2.converting import Converted
 
 NORMAL_RESULTS = [result(NOW, 140, "N", {"text": f"Normal test {number}"}) for number in range(12)]
 HIGH_CREATININE = result(NOW, 3.9, "H", CREATININE)
@@ -62,6 +63,25 @@ async def test_a_finding_precedes_the_normal_results_of_its_panel(database, find
 )
 def test_the_senders_flag_stays_unless_the_range_contradicts_it(flag, reference_range):
     assert worst_flag(result(NOW, 3.9, flag, referenceRange=[reference_range])) == flag
+
+
+@pytest.mark.parametrize(
+    ("limits", "flag"),
+    [("0.6-1.2", "above-range"), ("<1.2", "above-range"), (">4", "below-range"), ("3-4", "N")],
+)
+def test_a_result_from_hl7_v2_is_compared_with_its_range(limits, flag):
+    segments = [
+        "MSH|^~\\&|LAB|North|CONSILIUM|North|20260101120000+0000||ORU^R01|1|P|2.5.1",
+        "PID|1||81221^^^&2.999.7.2&ISO^MR||Quillon^Ada||19610412|F",
+        "OBR|1||F1|24326-1^Panel^LN|||20260101090000+0000||||||||||||||||||F",
+        f"OBX|1|NM|2160-0^Creatinine^LN||3.9|mg/dL^^UCUM|{limits}|N|||F",
+    ]
+    assert worst_flag(Converted("\r".join(segments)).one("Observation")) == flag
+
+
+def test_a_range_that_is_called_normal_in_words_counts():
+    reference_range = {"high": {"value": 1.2}, "type": {"text": "Normal Range"}}
+    assert worst_flag(result(NOW, 3.9, "N", referenceRange=[reference_range])) == "above-range"
 
 
 @pytest.mark.parametrize(("flag", "kinds"), [("H", ["result"]), ("N", [])])

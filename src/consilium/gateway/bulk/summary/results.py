@@ -18,6 +18,12 @@ SEVERE: Final = 3
 _SEVERITIES: Final = {"": 1, "moderate": 2, "severe": SEVERE}
 _ANAPHYLAXIS: Final = "39579001"
 _UNREADABLE: Final = "a value that only the source shows"
+_NORMAL_RANGE_NAMES: Final = ("normal", "normal range", "reference range")
+_NUMBER: Final = r"([-+]?[0-9]+(?:\.[0-9]+|,[0-9]{1,2})?)"
+_RANGE_TEXT: Final = re.compile(
+    rf"(?:{_NUMBER} *[-\u2013] *{_NUMBER}|(?:<=?|\u2264) *{_NUMBER}|(?:>=?|\u2265) *{_NUMBER}) *([^\s0-9.,]\S*)?"
+)
+"""A range such as `0.6-1.2`, `<5` or `>60 mL/min`. A comma before three digits is ambiguous, so it does not match."""
 _ORDINARY_CONDITIONS: Final = frozenset({"CFU", "COOL", "FROZ", "LIVE", "ROOM"})
 """The conditions of a specimen (HL7 table 0493) that cast no doubt on its results."""
 _DECISIVE_FLAGS: Final = {
@@ -171,7 +177,25 @@ def _seriousness(flag: str) -> float:
 
 
 def _is_normal_range(reference_range: Resource) -> bool:
-    return not reference_range.get("type") or "normal" in code(reference_range["type"])
+    range_type = reference_range.get("type")
+    return (
+        not range_type
+        or "normal" in code(range_type)
+        or fold(recorded_name(range_type)) in _NORMAL_RANGE_NAMES
+    )
+
+
+def _with_limits(reference_range: Resource) -> Resource:
+    """Return a range with the limits that its text states, if it has no others. HL7 v2 sends only a text."""
+    match = _RANGE_TEXT.fullmatch(text(reference_range.get("text")).strip())
+    if match is None or reference_range.get("low") or reference_range.get("high"):
+        return reference_range
+    low, high, below, above, unit = match.groups()
+    return {
+        name: {"value": Decimal(number.replace(",", ".")), "unit": unit}
+        for name, number in (("low", low or above), ("high", high or below))
+        if number
+    }
 
 
 def _reference_range(reference_range: Resource) -> str:
@@ -225,7 +249,8 @@ def _derived_flag(observation: Resource) -> str:
         or normal_ranges[0].get("age")
     ):
         return ""
-    low, high = (_limit(mapping(normal_ranges[0].get(name)), quantity) for name in ("low", "high"))
+    limits = _with_limits(normal_ranges[0])
+    low, high = (_limit(mapping(limits.get(name)), quantity) for name in ("low", "high"))
     if high is not None and (
         value >= high if comparator == ">" else comparator in ("", ">=") and value > high
     ):
@@ -237,7 +262,10 @@ def _derived_flag(observation: Resource) -> str:
 
 def _limit(limit: Mapping[str, Any], quantity: Mapping[str, Any]) -> Decimal | None:
     limit_unit, value_unit = (measure.get("code") or measure.get("unit") for measure in (limit, quantity))
-    is_comparable = (
-        not limit_unit or limit_unit == value_unit or display.unit_text(limit) == display.unit_text(quantity)
-    )
+    is_comparable = not limit_unit or limit_unit == value_unit or _unit_name(limit) == _unit_name(quantity)
     return display.number(limit.get("value")) if is_comparable else None
+
+
+def _unit_name(quantity: Mapping[str, Any]) -> str:
+    """Return a unit in one spelling, because laboratories write the litre as `l` or `L`."""
+    return re.sub(r"l\b", "L", display.unit_text(quantity))
