@@ -295,6 +295,31 @@ groups:
           remedy: "Decide the items with `consilium review list --node DIR`, or in the portal."
           page: docs/guides/operators/review.md
 
+      - alert: ConsiliumJobFailing
+        expr: consilium_job_failing_seconds > 900
+        labels: { severity: ticket }
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.instance }} has not worked for 15 minutes"
+          remedy: "`consilium jobs list --node DIR` names its error."
+          page: docs/guides/operators/jobs.md
+
+      - alert: ConsiliumJobBehind
+        expr: consilium_job_oldest_waiting_seconds > 900
+        labels: { severity: ticket }
+        annotations:
+          summary: "An item of the job {{ $labels.name }} of {{ $labels.instance }} has waited for 15 minutes"
+          remedy: "`consilium jobs items --node DIR` says what it waits for."
+          page: docs/guides/operators/jobs.md
+
+      - alert: ConsiliumJobItemsFailed
+        expr: consilium_job_failed_items > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.instance }} has failed items, on which a patient may depend"
+          remedy: "Run `consilium jobs items --node DIR`, repair the cause, and run `consilium jobs retry --node DIR`."
+          page: docs/guides/operators/jobs.md
+
       - alert: ConsiliumWritesStuck
         expr: consilium_pending_writes_stuck > 0
         for: 15m

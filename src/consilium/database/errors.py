@@ -20,6 +20,26 @@ AREAS: Final = {
         ),
     },
     "Background jobs": {
+        "jobs.failing": CatalogueEntry(
+            "An error has kept a background job from working for a long time. Its work waits.",
+            "Look up the job's error with `consilium error`, or find it in the log under `jobs.paused`.",
+        ),
+        "jobs.items_failed": CatalogueEntry(
+            "A background job could not finish some items, and their errors will not pass by themselves.",
+            "Run `consilium jobs items`, repair the cause, and run `consilium jobs retry`.",
+        ),
+        "jobs.behind": CatalogueEntry(
+            "An item of a background job has been waiting for a long time.",
+            "Run `consilium jobs items` to see its error. If none is listed, check that a gateway runs.",
+        ),
+        "jobs.not_discardable": CatalogueEntry(
+            "The item's job does not let operators discard items, because a patient may depend on them.",
+            "Repair the cause of its error, and run `consilium jobs retry`.",
+        ),
+        "jobs.unknown_item": CatalogueEntry(
+            "No failed or delayed item matches. It may have succeeded in the meantime.",
+            "Run `consilium jobs items`.",
+        ),
         "jobs.timeout": CatalogueEntry(
             "An item of a background job was not finished in time.",
             "The job tries the item again by itself. If that keeps failing, check the nodes that the item needs.",

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.erased_patients",
     "consilium.database.jobs.failed_items",
+    "consilium.database.jobs.status_reports",
     # Ingestion
     "consilium.ingest.matching.tables",
     "consilium.database.managed_wallets",

@@ -1,4 +1,4 @@
-// The validators, their lag, and replication over time. `#/monitor/24` shows the last 24 hours.
+// The validators, their lag, replication over time, and the background jobs. `#/monitor/24` shows the last 24 hours.
 
 import { html, nothing } from "lit";
 import { formatTime, keyFigures, number, t, tag, worklist, WorkPage } from "../parts/kit.ts";
@@ -8,6 +8,7 @@ import { plot } from "./plot.ts";
 interface Validator { key: string; institution: string; connected: boolean; height: number }
 type Measure = "connected" | "block_age_ms" | "pending" | "under_replicated";
 type Point = Record<Measure | "time_ms", number> & { follows_gap: boolean; lags: Record<string, number | null> };
+interface Job { name: string; last_success_ms: number | null; last_error: string; waiting_since_ms: number | null; failed_items: number }
 interface Monitor {
   healthy: boolean;
   reason: string;
@@ -15,6 +16,7 @@ interface Monitor {
   validators: Validator[];
   replication: { factor?: number; under_replicated?: number };
   points: Point[];
+  jobs: Job[];
   names: Names;
 }
 
@@ -48,7 +50,24 @@ class MonitorPage extends WorkPage {
       <nav class="tabs" aria-label=${t("monitor.period")}>${PERIODS_HOURS.map((hours) => html`
         <a href="#/monitor/${hours}" aria-current=${hours === this.#hours ? "page" : "false"}>${t("monitor.hours", { count: hours })}</a>`)}</nav>
       ${points.length ? this.#plots() : html`<p>${t("monitor.noHistory")}</p>`}
-      <h2>${t("monitor.validators")}</h2>${this.#validators()}`;
+      <h2>${t("monitor.validators")}</h2>${this.#validators()}
+      <h2>${t("monitor.jobs")}</h2><p class="field-hint">${t("monitor.jobsHint")}</p>${this.#jobs()}`;
+  }
+
+  #jobs(): unknown {
+    const needsAttention = (job: Job): number => Number(job.failed_items > 0 || job.last_error !== "");
+    const time = (timeMs: number | null): string => (timeMs === null ? "–" : formatTime(timeMs));
+    return worklist<Job>({
+      name: "jobs", caption: t("monitor.jobs"), empty: t("monitor.noJobs"), key: (job) => job.name,
+      rows: [...this.#monitor.jobs].sort((first, second) => needsAttention(second) - needsAttention(first)),
+      columns: [
+        { label: t("monitor.job"), value: (job) => job.name },
+        { label: t("monitor.lastSuccess"), value: (job) => job.last_success_ms, render: (job) => time(job.last_success_ms) },
+        { label: t("monitor.waitingSince"), value: (job) => job.waiting_since_ms, render: (job) => time(job.waiting_since_ms) },
+        { label: t("monitor.failedItems"), type: "number", value: (job) => job.failed_items },
+        { label: t("monitor.jobError"), value: (job) => job.last_error, render: (job) => (job.last_error ? tag(job.last_error, "bad") : "–") },
+      ],
+    });
   }
 
   #plots(): unknown {

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from consilium.appkit import plugins
+from consilium.appkit.cli.output import plural
 from consilium.appkit.cli.timestamps import when
 from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
@@ -12,6 +14,9 @@ from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, owners
 from consilium.database.layout import was_created
 from consilium.ingest import errors  # noqa: F401 (declares the backlog's codes)
+from consilium.runtime.clock import wall_ms
+
+JOB_OVERDUE_AFTER_MS: Final = 15 * 60_000
 
 
 @check(after=(configuration, owners))
@@ -45,6 +50,30 @@ def backlog(node: ExaminedNode) -> Iterator[Finding]:
             f"{STUCK_AFTER_MS // 60_000} minutes"
         )
         yield Finding("receiving.stuck", detail)
+
+
+@check(after=(database,))
+def jobs(node: ExaminedNode) -> Iterator[Finding]:
+    """No background job has failed items, has been failing for 15 minutes, or has an item that waits that long."""
+    from consilium.database.jobs.overview import overview_of
+
+    overdue_ms = wall_ms() - JOB_OVERDUE_AFTER_MS
+    for job in overview_of(node.config, node.status):
+        command = shell_command(["consilium", "jobs", "items", "--job", job.name, "--node", node.folder])
+        last_success = (
+            "" if job.last_success_ms is None else f"; it last worked at {when(job.last_success_ms)}"
+        )
+        if job.failing_since_ms is not None and job.failing_since_ms < overdue_ms:
+            detail = f"{job.name} has been failing with {job.last_error} since {when(job.failing_since_ms)}"
+            yield Finding("jobs.failing", detail + last_success)
+        if job.waiting_since_ms is None:
+            continue
+        waiting = f"its oldest item has waited since {when(job.waiting_since_ms)}{last_success}"
+        if job.failed_items:
+            detail = f"{job.name} has {plural(job.failed_items, 'failed item')}, and {waiting}"
+            yield Finding("jobs.items_failed", detail, command)
+        elif job.waiting_since_ms < overdue_ms:
+            yield Finding("jobs.behind", f"{job.name} is behind: {waiting}", command)
 
 
 @check(after=(configuration, owners))

@@ -80,6 +80,19 @@ class JobItem(NamedTuple):
     is_discardable: bool = False
 
 
+class ItemSummary(msgspec.Struct, frozen=True):
+    """What an operator sees of an item. Its `state` is `failed`, `delayed`, `held` by an earlier one or `discarded`."""
+
+    id: int
+    job: str
+    state: str
+    since_ms: int
+    attempts: int
+    code: str
+    message: str
+    is_discardable: bool
+
+
 def item_of(transaction: DatabaseTransaction, row: sa.Row[Any]) -> JobItem:
     """Return the item that a row describes."""
     payload = transaction.unpack(row.value, Details).payload
@@ -149,6 +162,55 @@ def finish(transaction: DatabaseTransaction, item: JobItem) -> bool:
         return False
     _release_first(transaction, item.order_key)
     return True
+
+
+def oldest(transaction: DatabaseTransaction, job: str, after_number: int, limit: int) -> list[ItemSummary]:
+    """Return the oldest items after a number. An empty job's name selects all jobs."""
+    query = ITEMS.select().where(_selection(job, None), ITEMS.c.number > after_number)
+    summaries = []
+    for row in transaction.execute(query.order_by(ITEMS.c.number).limit(limit)).all():
+        state = "failed" if row.is_failed else "held" if row.due_ms is None else "delayed"
+        state, message = (
+            "discarded" if row.is_discarded else state,
+            transaction.unpack(row.value, Details).message,
+        )
+        summaries.append(
+            ItemSummary(
+                row.number, row.job, state, row.since_ms, row.attempts, row.code, message, row.is_discardable
+            )
+        )
+    return summaries
+
+
+def request_retry(transaction: DatabaseTransaction, job: str, number: int | None) -> int:
+    """Make the selected items due, and return their number. A held item still waits for its turn.
+
+    Raises Refused `jobs.unknown_item` if a job or a number is given and selects nothing.
+    """
+    selection = _selection(job, number)
+    if (job or number) and transaction.execute(ITEMS.select().where(selection).limit(1)).first() is None:
+        raise Refused("jobs.unknown_item", f"{job or 'the list'} has no item {number or 'to retry'}")
+    retry_now = ITEMS.update().where(selection, ITEMS.c.due_ms.is_not(None)).values(due_ms=0)
+    return transaction.execute(retry_now).rowcount
+
+
+def request_discard(transaction: DatabaseTransaction, number: int) -> str:
+    """Mark an item for its job to discard, and return that job's name.
+
+    Raises Refused `jobs.unknown_item` or `jobs.not_discardable`.
+    """
+    selection = _selection("", number)
+    if (row := transaction.execute(ITEMS.select().where(selection)).first()) is None:
+        raise Refused("jobs.unknown_item", f"the list has no item {number}")
+    if not row.is_discardable:
+        raise Refused("jobs.not_discardable", f"the job {row.job} must finish item {number}")
+    transaction.execute(ITEMS.update().where(selection).values(due_ms=0, is_discarded=True))
+    return str(row.job)
+
+
+def _selection(job: str, number: int | None) -> sa.ColumnElement[bool]:
+    is_job = ITEMS.c.job == job if job else sa.true()
+    return is_job if number is None else is_job & (ITEMS.c.number == number)
 
 
 def _parameters(item: JobItem) -> dict[str, object]:

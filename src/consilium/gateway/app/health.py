@@ -7,8 +7,11 @@ import contextlib
 from collections.abc import Sequence
 from typing import Any, Final
 
+import msgspec
+
 from consilium.client.rpc import RpcClient
 from consilium.database import Database, StoreSchema
+from consilium.database.jobs.overview import JobOverview, overview_in
 from consilium.database.schema import IDENTITY
 from consilium.database.write_probe import probe_writes
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
@@ -16,10 +19,11 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.ingest.backlog import backlog_in
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.jobs import JobRunner
 
 HEALTH_S: Final = 2.0
 COUNT_EVERY_S: Final = 10.0
-"""The shortest time between two counts of the stuck writes, because anyone may ask for the health."""
+"""The shortest time between two counts of stuck writes and failed items, because anyone may ask for the health."""
 
 
 class GatewayHealth:
@@ -32,7 +36,11 @@ class GatewayHealth:
         database: Database,
         schemas: Sequence[StoreSchema],
         recorder: RecorderSupervisor | None,
+        *,
+        jobs: JobRunner | None = None,
     ) -> None:
+        self._jobs = jobs
+        self._job_overview: list[JobOverview] = []
         self._rpc = rpc
         self._charts = charts
         self._database = database
@@ -46,11 +54,11 @@ class GatewayHealth:
     async def report(self) -> dict[str, Any]:
         """Return the body of `/health`.
 
-        Stuck writes leave the gateway healthy, because neither a restart nor another gateway would record them.
+        Stuck writes and failed jobs leave the gateway healthy, because no restart or other gateway would help.
         """
         charts, recorder = self._charts, self._recorder
         node_problem, database_problem, _ = await asyncio.gather(
-            self._node_problem(), self._database_problem(), self._count_stuck_writes()
+            self._node_problem(), self._database_problem(), self._count_backlog()
         )
         recording_problem = database_problem or (recorder.problem if recorder else "")
         return {
@@ -65,6 +73,7 @@ class GatewayHealth:
             ),
             **({"cannot_record": recording_problem} if recording_problem else {}),
             **({"stuck_writes": self._stuck_writes} if self._stuck_writes else {}),
+            **({"jobs": msgspec.to_builtins(self._job_overview)} if self._jobs else {}),
         }
 
     async def close(self) -> None:
@@ -73,13 +82,18 @@ class GatewayHealth:
             self._write_probe.cancel()
             await asyncio.gather(self._write_probe, return_exceptions=True)
 
-    async def _count_stuck_writes(self) -> None:
+    async def _count_backlog(self) -> None:
         if monotonic_s() < self._next_count_s:
             return
         self._next_count_s = monotonic_s() + COUNT_EVERY_S
         with contextlib.suppress(Refused, TimeoutError):  # `_database_problem` reports the outage.
             async with asyncio.timeout(HEALTH_S):
                 self._stuck_writes = (await self._database.query(backlog_in, self._database.backend)).stuck
+                if self._jobs is not None:
+                    own_jobs = [("gateway", status) for status in self._jobs.status()]
+                    self._job_overview = await self._database.query(
+                        overview_in, self._database.backend, own_jobs
+                    )
 
     async def _node_problem(self) -> str:
         try:

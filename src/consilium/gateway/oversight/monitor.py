@@ -1,4 +1,4 @@
-"""The console route that reports the validators' current state and the node's history."""
+"""The console route that reports the validators' current state, the node's history and the background jobs."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import msgspec
 
 from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request
+from consilium.database.jobs.overview import node_jobs, overview_in
 from consilium.gateway.oversight.names import known_names
 
 
@@ -18,12 +19,14 @@ class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def read_monitor(context: Context, request: Request) -> dict[str, Any]:
-    """Return the parts of `node.status` that the page shows, and the points of `node.history`."""
+    """Return the parts of `node.status` that the page shows, the points of `node.history`, and the jobs."""
     rpc = context.session.rpc
     status = await rpc.status()
     since_ms = status["clock"]["time_ms"] - request.parameters.hours * 60 * 60 * 1_000
+    jobs = await context.database.query(overview_in, context.database.backend, node_jobs(status))
     return {
         **{name: status[name] for name in ("healthy", "reason", "height", "validators", "replication")},
         "points": (await rpc.call("node.history", since_ms=since_ms))["points"],
+        "jobs": msgspec.to_builtins(jobs),
         "names": await known_names(context, status),
     }

@@ -12,6 +12,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.rest.addresses import is_from_worker
+from consilium.runtime.job_metrics import JobCollector
 from consilium.runtime.process_metrics import add_process_metrics
 
 
@@ -21,11 +22,13 @@ def add_metrics(
     backlog: BacklogMetrics,
     *other_registries: CollectorRegistry,
 ) -> None:
-    """Add a `/metrics` route that reports response counts, health, the backlog and the other registries."""
+    """Add a `/metrics` route that reports response counts, health, the backlog, the jobs and the other registries."""
     registry = CollectorRegistry()
     add_process_metrics(registry)
     for other_registry in (backlog.registry, *other_registries):
         registry.register(other_registry)
+    jobs: list[dict[str, Any]] = []
+    registry.register(JobCollector(lambda: jobs))
     responses = Counter(
         "consilium_gateway_responses", "HTTP responses, by status code.", ["status"], registry=registry
     )
@@ -41,6 +44,7 @@ def add_metrics(
 
     async def scrape(request: web.Request) -> web.StreamResponse:
         health_status, _ = await asyncio.gather(health(), backlog.refresh())
+        jobs[:] = health_status.get("jobs", ())
         for name, gauge in gauges.items():
             gauge.set(health_status[name])
         return web.Response(body=generate_latest(registry), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
