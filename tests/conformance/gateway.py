@@ -104,9 +104,9 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
             (server, "application", lambda *a, **k: apps.append(build(*a, **k)) or apps[0]),
             (server, "SYNC_WAIT_S", 0),
             (server.RevocationWatcher, "run", idle),
-            (server.Subscriptions, "run", idle),
-            (server.Inbox, "run", idle),
-            (server.Referrals, "run", idle),
+            (server.Subscriptions, "jobs", lambda self: []),
+            (server.Inbox, "jobs", lambda self: []),
+            (server.Referrals, "jobs", lambda self: []),
             (chart_records, "_read_own", read_own),
         ):
             stack.enter_context(mock.patch.object(owner, name, value))

@@ -105,9 +105,9 @@ async def smart_gateway(database, folder, **settings):
         with (
             mock.patch.object(server, "SYNC_WAIT_S", 0),
             mock.patch.object(server.RevocationWatcher, "run", watch),
-            mock.patch.object(server.Subscriptions, "run", idle),
-            mock.patch.object(server.Inbox, "run", idle),
-            mock.patch.object(server.Referrals, "run", idle),
+            mock.patch.object(server.Subscriptions, "jobs", return_value=[]),
+            mock.patch.object(server.Inbox, "jobs", return_value=[]),
+            mock.patch.object(server.Referrals, "jobs", return_value=[]),
             mock.patch.object(chart_records, "_read_own", read_own),
         ):
             group.create_task(

@@ -369,7 +369,9 @@ def audit_trail_of(database: Database) -> AuditTrail | None:
 @asynccontextmanager
 async def connect(node: Path) -> AsyncIterator[SidecarConnections]:
     """Connect to the node and run the ingestion queue, so that no gateway has to be running."""
+    from consilium.gateway.app.running_jobs import running_jobs
     from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
+    from consilium.runtime.jobs import JobRunner
     from consilium.runtime.logging.setup import configure_logging
 
     node_target = target(str(node))
@@ -380,7 +382,7 @@ async def connect(node: Path) -> AsyncIterator[SidecarConnections]:
     sidecar_config = SidecarConfig(
         config, ceremony.read_genesis(config.genesis_path), wallet, node_target, ()
     )
-    async with connect_sidecar(sidecar_config) as connections:
+    async with connect_sidecar(sidecar_config) as connections, running_jobs(JobRunner(connections.jobs)):
         yield connections
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import signal
 import ssl
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
-from functools import partial
 from typing import Any, Final
 
 import structlog
@@ -17,7 +16,8 @@ from consilium.client.session import Session
 from consilium.config.outbound import outbound_of
 from consilium.config.strict import require_safe_gateway
 from consilium.database import TRANSIENT
-from consilium.gateway.app.sidecar import SidecarConfig, SidecarConnections, connect_sidecar, end_task
+from consilium.gateway.app.running_jobs import run_beside, running_jobs
+from consilium.gateway.app.sidecar import SidecarConfig, SidecarConnections, connect_sidecar
 from consilium.gateway.connector.metrics import serving_metrics
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
@@ -28,6 +28,7 @@ from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
+from consilium.runtime.jobs import JobRunner
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.retry import Retry
 from consilium.runtime.signals import Deadline, handle_signals
@@ -94,7 +95,12 @@ async def _follow(
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-connector"))
         connection = await stack.enter_async_context(connect_sidecar(sidecar))
-        sync = partial(_sync, sidecar, connection, source, tls, is_once=is_once, is_confirmed=is_confirmed)
+        jobs_task = await stack.enter_async_context(running_jobs(JobRunner(connection.jobs)))
+
+        async def sync() -> int:
+            work = _sync(sidecar, connection, source, tls, is_once=is_once, is_confirmed=is_confirmed)
+            return await run_beside(jobs_task, work)
+
         try:
             return await sync()
         except Refused as refusal:
@@ -163,21 +169,7 @@ async def _sync(
                 url=source.base,
                 reason="records are sent unencrypted and can be read in transit",
             )
-        return await _run_until_first_exit(
-            run_once() if is_once else connector.run(), connection.background_tasks
-        )
-
-
-async def _run_until_first_exit(
-    connector_run: Coroutine[Any, Any, int | None], background_tasks: Iterable[asyncio.Task[None]]
-) -> int:
-    """Run the connector until it or a background task ends, and propagate that task's result or exception."""
-    task = asyncio.create_task(connector_run)
-    try:
-        finished_tasks, _ = await asyncio.wait([task, *background_tasks], return_when=asyncio.FIRST_COMPLETED)
-        return next(iter(finished_tasks)).result() or 0
-    finally:
-        await end_task(task)
+        return await (run_once() if is_once else connector.run()) or 0
 
 
 class OptOutCheck:

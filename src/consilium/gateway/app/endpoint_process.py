@@ -34,7 +34,7 @@ from consilium.gateway.app.public_address import public_url, published
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.server import HttpListenerPort, InstitutionContext, serve
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
-from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
+from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
 from consilium.gateway.app.workers.supervisor import run_workers
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.bulk.match.network_match import ReachableInstitutions
@@ -47,6 +47,7 @@ from consilium.gateway.smart.wiring import open_smart_server
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
+from consilium.runtime.jobs import Service
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.http_listener import HttpListener
@@ -158,20 +159,14 @@ async def run_endpoint(
         certificate = None
         if section.tls_certificate:
             certificate = Certificate(*_tls_paths(config), section="gateway")
-        background_tasks = [
-            asyncio.create_task(
-                reloader.run(partial(_reload, certificate, connection.recorder)), name="gateway.configuration"
-            )
-        ]
+        apply_config = partial(_reload, certificate, connection.recorder)
+        jobs = [*connection.jobs, Service("configuration", partial(reloader.run, apply_config))]
         if certificate is not None:
-            background_tasks.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
-        audit = connection.audit
-        for task in background_tasks:
-            stack.push_async_callback(end_task, task)
+            jobs.append(Service("certificate", certificate.watch))
         if section.mllp_port and (worker is None or worker.listens_for_hl7):
             await stack.enter_async_context(
                 running_mllp_listener(
-                    config, connection.database, institution, ingestion_queue, connection.trail
+                    config, connection.database, institution, ingestion_queue, connection.trail, jobs.append
                 )
             )
         port = section.port if worker is None else worker.port
@@ -242,7 +237,7 @@ async def run_endpoint(
                 ingestion_queue,
                 config.folder,
                 plugins.staff_actions(),
-                audit,
+                connection.audit,
                 connection.recorder,
                 plugins.routes(),
                 portal,
@@ -256,7 +251,7 @@ async def run_endpoint(
             make_listener,
             stop,
             listening,
-            [*connection.background_tasks, *background_tasks],
+            jobs,
             routing=None if worker is None else worker.middleware(token_resolver),
             runs_jobs=runs_jobs,
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import structlog
@@ -28,6 +28,7 @@ from consilium.ingest.matching.merge_assertions import (
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
+from consilium.runtime.jobs import BackgroundJob, Service
 from consilium.runtime.net.certificate import Certificate
 
 _log = structlog.get_logger("gateway")
@@ -40,8 +41,9 @@ async def running_mllp_listener(
     institution: Session,
     ingestion_queue: IngestionQueue,
     audit: AuditTrail | None = None,
+    add_job: Callable[[BackgroundJob], object] = lambda job: None,
 ) -> AsyncIterator[Listener]:
-    """Run the MLLP listener for the duration of the context.
+    """Run the MLLP listener for the duration of the context. `add_job` receives the job that reloads its certificate.
 
     Raises:
         Refused: `config.invalid_value` or `database.*`.
@@ -66,17 +68,13 @@ async def running_mllp_listener(
 
     senders = networks(section.mllp_senders)
     listener = Listener(section.mllp_host, section.mllp_port, senders, tls, handler.answer)
-    certificate_task = (
-        None if certificate is None else asyncio.create_task(certificate.watch(), name="mllp.certificate")
-    )
+    if certificate is not None:
+        add_job(Service("mllp.certificate", certificate.watch))
     _log.info("mllp.listening", host=section.mllp_host, port=listener.port, tls=certificate is not None)
     try:
         yield listener
     finally:
         await listener.close()
-        if certificate_task is not None:
-            certificate_task.cancel()
-            await asyncio.gather(certificate_task, return_exceptions=True)
 
 
 def _certificate(config: Config) -> Certificate | None:

@@ -24,6 +24,7 @@ from consilium.database.registry import built_in_schemas
 from consilium.gateway import us_core
 from consilium.gateway.app.health import GatewayHealth
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
+from consilium.gateway.app.running_jobs import run_beside, running_jobs
 from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.applications.categories import withheld_categories
 from consilium.gateway.applications.context import ApplicationContext, Services
@@ -73,7 +74,6 @@ from consilium.gateway.review.merge_routes import MergeRoutes
 from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
 from consilium.gateway.search.projection import subset_for_read
-from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.patients import Patients, PatientSearch
 from consilium.gateway.smart.routes.people import PATIENT_SEARCH
 from consilium.gateway.smart.wiring import Smart
@@ -92,8 +92,8 @@ from consilium.ingest.classification.institution_table import network_table_of, 
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.api import IngestionQueue
+from consilium.runtime.jobs import BackgroundJob, JobRunner, Periodic, Service
 from consilium.runtime.net.outbound import DIRECT, Outbound
-from consilium.runtime.periodic import periodically
 
 SWEEP_INTERVAL_S: Final = 1.0
 """The interval between evictions of expired charts."""
@@ -199,7 +199,7 @@ async def serve(
     make_listener: Callable[[web.Server], HttpListenerPort],
     stop: asyncio.Event,
     on_listening: Callable[[], None],
-    background_tasks: Sequence[asyncio.Task[None]] = (),
+    process_jobs: Sequence[BackgroundJob] = (),
     *,
     routing: Middleware | None = None,
     runs_jobs: bool = True,
@@ -208,10 +208,10 @@ async def serve(
 
     A gateway with several workers passes each its `routing`, and only some of them run the jobs that no request needs.
 
-    If a task in `background_tasks` ends, the endpoint stops and re-raises its exception. Raises OSError if the port is
-    in use.
+    `process_jobs` run beside the endpoint's own jobs. If a critical job fails, the endpoint stops and re-raises its
+    exception. Raises OSError if the port is in use.
     """
-    session = context.session
+    session, job_runner = context.session, JobRunner(process_jobs)
 
     def clock_ms() -> int:
         return session.clock_ms
@@ -445,65 +445,49 @@ async def serve(
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health.report, BacklogMetrics(database), *registries)
+    revocation_watcher = RevocationWatcher(session.rpc, session.chain_id, charts)
+    job_runner.add(
+        Service("charts.revocations", revocation_watcher.run, is_critical=True),
+        Periodic("charts.expiry", SWEEP_INTERVAL_S, partial(_sweep, charts), is_critical=True),
+        *(smart.jobs if smart else ()),
+        *subscriptions.jobs(),
+        Periodic("patient_index.backfill", BACKFILL_INTERVAL_S, backfill.run),
+        Periodic("exports.expiry", SWEEP_INTERVAL_S, exports.sweep),
+        Periodic("exports.leases", RENEW_EVERY_S, exports.renew),
+        Periodic("stores.expiry", EXPIRY_INTERVAL_S, stores.sweep),
+        Periodic("images.cache", SWEEP_INTERVAL_S, dicomweb.sweep),
+    )
+    if runs_jobs:
+        job_runner.add(
+            Periodic("audit.retention", EXPIRY_INTERVAL_S, audit_log.sweep),
+            Periodic("filing.releases", filed_entries.POLL_INTERVAL_S, release_filed),
+            Periodic("care_plans.reminders", reminders.POLL_INTERVAL_S, care_plans.reminders.run),
+            Periodic("patient_index.duplicates", DUPLICATES_INTERVAL_S, backfill.find_duplicates),
+            Periodic("images.recording", IMAGES_INTERVAL_S, dicomweb.record_waiting),
+            *referrals.jobs(),
+            *(inbox.jobs() if inbox else ()),
+            Service("applications", partial(applications.run_jobs, context.url)),
+        )
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
-    revocation_watcher = RevocationWatcher(session.rpc, session.chain_id, charts)
-    own_tasks = [
-        asyncio.create_task(upkeep(BACKFILL_INTERVAL_S, backfill.run), name="gateway.patient_index"),
-        asyncio.create_task(
-            periodically(SWEEP_INTERVAL_S, lambda: _sweep(charts), wait_first=True), name="gateway.sweep"
-        ),
-        asyncio.create_task(revocation_watcher.run(), name="gateway.watch"),
-        asyncio.create_task(subscriptions.run(), name="gateway.subscriptions"),
-        asyncio.create_task(upkeep(SWEEP_INTERVAL_S, exports.sweep), name="gateway.exports"),
-        asyncio.create_task(upkeep(RENEW_EVERY_S, exports.renew), name="gateway.export_leases"),
-        asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
-        asyncio.create_task(upkeep(SWEEP_INTERVAL_S, dicomweb.sweep), name="gateway.image_cache"),
-    ]
-    if runs_jobs:
-        own_tasks += [
-            asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
-            asyncio.create_task(upkeep(filed_entries.POLL_INTERVAL_S, release_filed), name="gateway.filing"),
-            asyncio.create_task(
-                upkeep(reminders.POLL_INTERVAL_S, care_plans.reminders.run), name="gateway.reminders"
-            ),
-            asyncio.create_task(
-                upkeep(DUPLICATES_INTERVAL_S, backfill.find_duplicates), name="gateway.duplicates"
-            ),
-            asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
-            asyncio.create_task(referrals.run(), name="gateway.referrals"),
-            asyncio.create_task(upkeep(IMAGES_INTERVAL_S, dicomweb.record_waiting), name="gateway.images"),
-            *([asyncio.create_task(inbox.run(), name="gateway.inbox")] if inbox else []),
-        ]
-    try:
+    async with contextlib.AsyncExitStack() as stack:
+        for close in (foreign_charts.close, exports.close, health.close, subscriptions.close_webhooks):
+            stack.push_async_callback(close)
+        # The jobs outlive the last requests, which may wait for their writes to be recorded.
+        jobs_task = await stack.enter_async_context(running_jobs(job_runner))
+        stack.push_async_callback(runner.cleanup)
+        stack.push_async_callback(subscriptions.close_websockets)
         if runner.server is None:
             raise RuntimeError("aiohttp did not create a server")
         listeners.append(make_listener(runner.server))
+        stack.push_async_callback(listeners[0].close)
         # Without the network, the endpoint still serves the institution's own records.
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(revocation_watcher.ready.wait(), SYNC_WAIT_S)
         listeners[0].open()
         _log.info("gateway.listening", url=context.url)
         on_listening()
-        # These tasks close charts and logins. If one fails, the process must exit so that nothing stays open.
-        watched_tasks = [*own_tasks, *background_tasks, *(smart.tasks if smart else [])]
-        stop_task = asyncio.create_task(stop.wait(), name="gateway.stop")
-        finished_tasks, _ = await asyncio.wait(
-            (stop_task, *watched_tasks), return_when=asyncio.FIRST_COMPLETED
-        )
-        stop_task.cancel()
-        for task in finished_tasks:
-            task.result()
-    finally:
-        for task in own_tasks:
-            task.cancel()
-        await asyncio.gather(
-            *own_tasks, *(listener.close() for listener in listeners), return_exceptions=True
-        )
-        await runner.cleanup()
-        await health.close()
-        await exports.close()
-        await foreign_charts.close()
+        await run_beside(jobs_task, stop.wait())
 
 
 def _filed_policy(services: Services, journal: IntakeJournal) -> FiledEntryPolicy:

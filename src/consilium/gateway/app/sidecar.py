@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.rpc import RpcClient
@@ -22,6 +21,7 @@ from consilium.gateway.audit.syslog import SyslogServer
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ledger.genesis import Genesis
+from consilium.runtime.jobs import BackgroundJob, Service
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,14 +45,13 @@ class SidecarConfig:
 class SidecarConnections:
     """A sidecar's live connections: its session, the custodians, the ingestion pipeline and the database.
 
-    The configured custodians start with the institution's own node. If one of the `background_tasks` ends, the process
-    must exit.
+    The configured custodians start with the institution's own node. The process must run the `jobs`.
     """
 
     institution: Session
     custodians: Sequence[RpcClient]
     pipeline: IngestionPipeline
-    background_tasks: Sequence[asyncio.Task[None]]
+    jobs: Sequence[BackgroundJob]
     database: Database
     audit: AuditFeed | None = None
     recorder: RecorderSupervisor | None = None
@@ -67,7 +66,7 @@ class SidecarConnections:
 async def connect_sidecar(
     sidecar: SidecarConfig, *, recorder_process: bool = False, is_recording: bool = True
 ) -> AsyncIterator[SidecarConnections]:
-    """Open the database, connect to the node, and run the ingestion pipeline, wallet reloader and audit feed.
+    """Open the database, connect to the node, and declare the jobs of the pipeline, the wallet and the audit feed.
 
     With `recorder_process`, a child process records the queued batches. Without `is_recording`, another
     process must record them. Raises the same errors as `connect_pipeline`.
@@ -78,19 +77,16 @@ async def connect_sidecar(
                 sidecar.config, sidecar.genesis, sidecar.institution, sidecar.node, sidecar.custodians
             )
         )
-        recorder, background_tasks = None, []
+        recorder = None
+        jobs = [Service("wallet", sidecar.institution.run)]
         if is_recording and recorder_process:
             setup = RecorderSetup(
                 sidecar.config, sidecar.genesis, sidecar.node, sidecar.custodians, pipeline.leases.holder
             )
             recorder = RecorderSupervisor(setup, sidecar.institution, pipeline)
-            recording_task = asyncio.create_task(recorder.run(), name="receiving.supervisor")
-            stack.push_async_callback(end_task, recording_task)
-            background_tasks.append(recording_task)
+            jobs.append(Service("ingestion", recorder.run, is_critical=True))
         elif is_recording:
-            background_tasks.append(await stack.enter_async_context(background_recording(pipeline)))
-        wallet_task = asyncio.create_task(sidecar.institution.run(), name="institution.wallet")
-        stack.push_async_callback(end_task, wallet_task)
+            jobs.append(Service("ingestion", partial(_record, pipeline), is_critical=True))
         telemetry, has_log = sidecar.config.telemetry, sidecar.config.gateway.keeps_audit_log
         siem = (
             SyslogServer(telemetry, sidecar.config.folder, outbound_of(sidecar.config))
@@ -98,15 +94,10 @@ async def connect_sidecar(
             else None
         )
         audit = await database.run(AuditFeed, database, siem, institution.identity, has_log=has_log)
-        audit_task = asyncio.create_task(audit.run(), name="gateway.audit")
-        stack.push_async_callback(end_task, audit_task)
-        background_tasks += [wallet_task, audit_task]
-        yield SidecarConnections(
-            institution, custodian_clients, pipeline, background_tasks, database, audit, recorder
-        )
+        jobs.append(Service("audit.feed", audit.run, is_critical=True))
+        yield SidecarConnections(institution, custodian_clients, pipeline, jobs, database, audit, recorder)
 
 
-async def end_task(task: asyncio.Task[Any]) -> None:
-    """Cancel a task and wait for it to finish."""
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
+async def _record(pipeline: IngestionPipeline) -> None:
+    async with background_recording(pipeline) as recording_task:
+        await recording_task

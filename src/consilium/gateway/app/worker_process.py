@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 import structlog
 
+from consilium.gateway.app.running_jobs import end_task
 from consilium.runtime.garbage_collection import collect_less_often, tune_garbage_collector
 
 if __name__ == "__main__":
@@ -24,7 +25,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.reload import ConfigReloader
 from consilium.gateway.app.endpoint_process import Worker, run_endpoint, run_until_signalled
-from consilium.gateway.app.sidecar import SidecarConfig, end_task
+from consilium.gateway.app.sidecar import SidecarConfig
 from consilium.gateway.app.workers.listener import PassedConnections, WorkerListener
 from consilium.gateway.app.workers.messages import HEARTBEAT_S, WorkerSetup, WorkerStatus
 from consilium.gateway.app.workers.routing import WorkerRouter

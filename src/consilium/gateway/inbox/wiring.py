@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import Final
 
@@ -20,9 +19,9 @@ from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.inbox.routes import Feeds, InboxRoutes
 from consilium.gateway.inbox.team_routes import TeamRoutes
 from consilium.gateway.inbox.visibility import Visibility
-from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.subscriptions.event_collector import RECONNECT_DELAY_S
+from consilium.runtime.jobs import BackgroundJob, Periodic, Service
 
 DEADLINES_INTERVAL_S: Final = 5.0
 ROSTER_INTERVAL_S: Final = 30.0
@@ -65,10 +64,11 @@ class Inbox:
             *TeamRoutes(services, smart.at_portal, staff, self._deadlines.pass_on).routes(),
         ]
 
-    async def run(self) -> None:
-        """Turn new records into items, and watch their deadlines, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(upkeep(RECONNECT_DELAY_S, self._collector.follow, wait_first=False))
-            group.create_task(self._checker.run())
-            group.create_task(upkeep(DEADLINES_INTERVAL_S, self._deadlines.run))
-            group.create_task(upkeep(ROSTER_INTERVAL_S, self._deadlines.pass_on))
+    def jobs(self) -> list[BackgroundJob]:
+        """Return the jobs that turn new records into items, and that watch their deadlines."""
+        return [
+            Periodic("inbox.events", RECONNECT_DELAY_S, self._collector.follow, wait_first=False),
+            Service("inbox.checks", self._checker.run),
+            Periodic("inbox.deadlines", DEADLINES_INTERVAL_S, self._deadlines.run),
+            Periodic("inbox.absences", ROSTER_INTERVAL_S, self._deadlines.pass_on),
+        ]

@@ -17,9 +17,9 @@ from consilium.gateway.referrals.collector import Collector
 from consilium.gateway.referrals.refresh import Refresher
 from consilium.gateway.referrals.routes import ReferralRoutes
 from consilium.gateway.shared.notice_delivery import deliver_notices
-from consilium.gateway.shared.upkeep import upkeep
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.runtime.jobs import BackgroundJob, Periodic
 from consilium.runtime.periodic import Pause
 
 POLL_INTERVAL_S: Final = 1.0
@@ -49,12 +49,13 @@ class Referrals:
         self._refresher = Refresher(services, reader, EarlierClasses(journal, session.wallet))
         self.routes = ReferralRoutes(services, Visibility(session, services.gate, reader)).routes
 
-    async def run(self) -> None:
-        """Follow the referrals and deliver the notices to other members, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(upkeep(RESUME_INTERVAL_S, self._collector.follow, wait_first=False))
-            group.create_task(upkeep(RESUME_INTERVAL_S, self._work, wait_first=False))
-            group.create_task(upkeep(POLL_INTERVAL_S, self._deliver))
+    def jobs(self) -> list[BackgroundJob]:
+        """Return the jobs that follow the referrals, and that deliver the notices to other members."""
+        return [
+            Periodic("referrals.events", RESUME_INTERVAL_S, self._collector.follow, wait_first=False),
+            Periodic("referrals.refresh", RESUME_INTERVAL_S, self._work, wait_first=False),
+            Periodic("notices.delivery", POLL_INTERVAL_S, self._deliver),
+        ]
 
     async def _work(self) -> Pause:
         self._has_work.clear()

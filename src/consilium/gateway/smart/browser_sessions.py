@@ -17,6 +17,7 @@ from consilium.client.operations.identity import sessions
 from consilium.client.session import Session
 from consilium.contracts.people.sessions import SESSIONS_PER_PRACTITIONER_MAX
 from consilium.database import Database, DatabaseTransaction
+from consilium.database.jobs import ItemId, for_each
 from consilium.gateway.shared import locks, rows
 from consilium.gateway.smart.schema import BROWSER_KEYS, GRANTS
 from consilium.gateway.smart.session_keys import SHIFT_MS
@@ -101,7 +102,14 @@ class BrowserSessions:
         now_ms = self._institution.clock_ms
         await self._database.run(rows.delete_expired, self._database, BROWSER_KEYS, now_ms)
         has_login = sa.exists().where(GRANTS.c.id == BROWSER_KEYS.c.grant_id, GRANTS.c.until_ms > now_ms)
-        await self._revoke(await self._database.query(self._load_browser_keys, ~has_login))
+        await for_each(
+            self._database,
+            "logins.expiry",
+            await self._database.query(self._load_browser_keys, ~has_login),
+            lambda browser_key: self._revoke([browser_key]),
+            identify=lambda browser_key: ItemId(browser_key.key, None),
+            clock_ms=lambda: self._institution.clock_ms,
+        )
 
     async def _revoke(self, browser_keys: Collection[Screen]) -> None:
         for browser_key in browser_keys:

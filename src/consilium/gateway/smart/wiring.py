@@ -12,16 +12,14 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final
 
-import structlog
 from aiohttp import web
 
 from consilium.appkit.routes import Routes
 from consilium.client.session import Session
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.capability import DeclaredCapabilities
-from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.browser_sessions import BrowserSessions
 from consilium.gateway.smart.cds_clients import CdsClients
 from consilium.gateway.smart.client_registry import Clients
@@ -47,20 +45,18 @@ from consilium.gateway.smart.store import Store
 from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_secret
+from consilium.runtime.jobs import BackgroundJob, Periodic
 from consilium.runtime.net.outbound import DIRECT, Outbound
-from consilium.runtime.periodic import log_outages
 
 SWEEP_INTERVAL_S: Final = 5.0
-
-_log = structlog.get_logger("gateway")
 
 
 @dataclass(frozen=True, slots=True)
 class Smart:
     """The SMART components that the endpoint uses.
 
-    `at_portal` accepts only the portal's tokens. `tasks` end the logins that have expired or that the provider no
-    longer accepts, and must keep running.
+    `at_portal` accepts only the portal's tokens. `jobs` end the logins that have expired or that the provider no
+    longer accepts, and the caller must run them.
     """
 
     askers: TokenAskers
@@ -69,7 +65,7 @@ class Smart:
     routes: list[web.RouteDef]
     served: DeclaredCapabilities
     clients: Clients
-    tasks: list[asyncio.Task[NoReturn]]
+    jobs: list[BackgroundJob]
     login_checks: LoginChecks | None
     subscriber_access: SubscriberAccess
     cds_clients: CdsClients
@@ -123,8 +119,8 @@ async def open_smart_server(
         token_routes = applications.Applications(
             server, clients, session_keys, patients, fetcher, apps, institution
         )
-        sweep_task = asyncio.create_task(upkeep(SWEEP_INTERVAL_S, sweep), name="gateway.logins")
-        tasks, login_checks = [sweep_task], None
+        jobs: list[BackgroundJob] = [Periodic("logins.expiry", SWEEP_INTERVAL_S, sweep, is_critical=True)]
+        login_checks = None
         if isinstance(provider, OpenIdProvider):
             login_checks = LoginChecks(
                 store,
@@ -134,40 +130,27 @@ async def open_smart_server(
                 server.clock_ms,
                 is_required=settings.check_with_provider,
             )
-            # The checks have their own task, so that a slow provider does not delay the revocation of keys.
-            checking = upkeep(
-                SWEEP_INTERVAL_S,
-                login_checks.check_due,
-                tolerance=log_outages(_log, "gateway.login_check_failed"),
-            )
-            tasks.append(asyncio.create_task(checking, name="gateway.login_checks"))
-        try:
-            yield Smart(
-                askers=TokenAskers(clients, store, session_keys, patient_apps=apps),
-                at_portal=portal_tokens,
-                staff=staff,
-                routes=[
-                    *discovery.routes(server, declared or {}),
-                    *people.routes(
-                        server, logins, is_demo=settings.demo, network=institution.genesis.network
-                    ),
-                    *token_routes.routes(),
-                    *apps.routes(),
-                    *at_screens.routes(portal_tokens, browser_sessions),
-                ],
-                served=discovery.security_section(urls.issuer),
-                clients=clients,
-                tasks=tasks,
-                login_checks=login_checks,
-                subscriber_access=SubscriberAccess(clients, store, session_keys),
-                cds_clients=CdsClients(clients, store, session_keys, fetcher),
-                patient_logins=OpenIdPatientLogins(fetcher, hospital, settings.issuer),
-                session_keys=session_keys,
-            )
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            jobs.append(Periodic("logins.checks", SWEEP_INTERVAL_S, login_checks.check_due))
+        yield Smart(
+            askers=TokenAskers(clients, store, session_keys, patient_apps=apps),
+            at_portal=portal_tokens,
+            staff=staff,
+            routes=[
+                *discovery.routes(server, declared or {}),
+                *people.routes(server, logins, is_demo=settings.demo, network=institution.genesis.network),
+                *token_routes.routes(),
+                *apps.routes(),
+                *at_screens.routes(portal_tokens, browser_sessions),
+            ],
+            served=discovery.security_section(urls.issuer),
+            clients=clients,
+            jobs=jobs,
+            login_checks=login_checks,
+            subscriber_access=SubscriberAccess(clients, store, session_keys),
+            cds_clients=CdsClients(clients, store, session_keys, fetcher),
+            patient_logins=OpenIdPatientLogins(fetcher, hospital, settings.issuer),
+            session_keys=session_keys,
+        )
 
 
 class _NoProvider:

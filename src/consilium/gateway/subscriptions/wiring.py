@@ -2,12 +2,11 @@
 
 subscriptions = Subscriptions(database, rpc, …)
 app.add_routes(subscriptions.routes)
-await subscriptions.run()          # until it is cancelled
+job_runner.add(*subscriptions.jobs())
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping, Sequence
 
 from consilium.appkit.task_feed import TaskFeed
@@ -44,6 +43,7 @@ from consilium.gateway.subscriptions.tasks import Permissions, Tasks
 from consilium.gateway.subscriptions.visit_events import VisitEvents
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.gateway.subscriptions.websocket_channel import WebSocketChannel
+from consilium.runtime.jobs import BackgroundJob, Service
 from consilium.runtime.net.outbound import DIRECT, Outbound
 
 
@@ -134,15 +134,20 @@ class Subscriptions:
             list_filters,
         ).routes()
 
-    async def run(self) -> None:
-        """Collect events and deliver notifications until cancelled."""
-        try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._collector.run())
-                group.create_task(self._sender.run())
-        finally:
-            await self._websockets.close()
-            await self._webhooks.close()
+    def jobs(self) -> list[BackgroundJob]:
+        """Return the jobs that collect events and deliver notifications."""
+        return [
+            Service("subscriptions.events", self._collector.run),
+            Service("subscriptions.delivery", self._sender.run),
+        ]
+
+    async def close_websockets(self) -> None:
+        """Disconnect the subscribers, so that the server need not wait for them when it stops."""
+        await self._websockets.close()
+
+    async def close_webhooks(self) -> None:
+        """Close the HTTP client, after the jobs have ended."""
+        await self._webhooks.close()
 
 
 class _Channels:

@@ -34,7 +34,7 @@ async def test_an_idle_connector_notices_that_it_has_lost_its_lock(database, dat
 async def test_a_connector_reopens_until_it_finds_another_one(monkeypatch):
     @asynccontextmanager
     async def connect(_):
-        yield Mock()
+        yield Mock(jobs=[])
 
     codes = ["database.lock_lost", "database.unreachable", "database.lock_lost", "store.locked"]
     monkeypatch.setattr(connector_process, "connect_sidecar", connect)

@@ -14,8 +14,10 @@ import pytest
 
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import load_config
+from consilium.gateway.app.running_jobs import running_jobs
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
 from consilium.ingest.queue.leases import Leases
+from consilium.runtime.jobs import JobRunner
 from consilium.runtime.threads import ComponentExecutor
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
@@ -59,11 +61,13 @@ async def test_recording_uses_a_thread_pool_separate_from_requests(
     async with asyncio.timeout(WITHIN_S), empty_network() as care:
         own, other = Called(care), Called(care, "http://other")
         wallet = InstitutionWallet(config, care.north.wallet, [])
-        async with connect_sidecar(
-            SidecarConfig(config, care.north.genesis, wallet, own, [own, other])
-        ) as at_node:
+        async with (
+            connect_sidecar(SidecarConfig(config, care.north.genesis, wallet, own, [own, other])) as at_node,
+            running_jobs(JobRunner(at_node.jobs)) as jobs_task,
+        ):
             assert (await looked.get()).startswith("recording")
             assert len(at_node.custodians) == 2
             assert (own.opened, other.opened) == (1, 1)
-        assert all(task.cancelled() for task in at_node.background_tasks)
+        assert jobs_task.cancelled()
+        assert not at_node.pipeline.leases.is_recording
         assert (own.closed, other.closed) == (1, 1)

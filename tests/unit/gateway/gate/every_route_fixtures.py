@@ -39,9 +39,9 @@ async def complete_gateway(database, tmp_path, tokens, applications=None):
         mock.patch.object(server, "SYNC_WAIT_S", 0),
         # The network in memory has no event stream.
         mock.patch.object(server.RevocationWatcher, "run", idle),
-        mock.patch.object(server.Subscriptions, "run", idle),
-        mock.patch.object(server.Inbox, "run", idle),
-        mock.patch.object(server.Referrals, "run", idle),
+        mock.patch.object(server.Subscriptions, "jobs", return_value=[]),
+        mock.patch.object(server.Inbox, "jobs", return_value=[]),
+        mock.patch.object(server.Referrals, "jobs", return_value=[]),
     ):
         async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
             smart, session = north.smart, north.care.north

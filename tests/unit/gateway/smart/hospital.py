@@ -24,6 +24,7 @@ from joserfc.jwk import ECKey, RSAKey
 from consilium.config.sections.gateway import LoginSection
 from consilium.config.simulated_clock import reach
 from consilium.database import Database
+from consilium.gateway.app.running_jobs import running_jobs
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.bulk import wiring
 from consilium.gateway.patient_apps.routes import PortalApps
@@ -33,6 +34,7 @@ from consilium.gateway.smart.signing_key import save_signing_key
 from consilium.gateway.smart.wiring import Smart, open_smart_server
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
+from consilium.runtime.jobs import JobRunner
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import EVERY_ROLE, MemoryNetwork, empty_network
 
@@ -318,6 +320,8 @@ async def hospital(database: Database, *, serves: bool = True, **changed: Any) -
                 on_enrolled=lambda who, name: named.append((who, name)),
             )
         )
+        if serves:
+            await enter(running_jobs(JobRunner(smart.jobs)))
         if serves:
             await enter(serving(smart.routes, bound))
         http = await enter(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))
