@@ -1,0 +1,41 @@
+"""The bounded caches of this product. No other module imports `cachetools` or evicts from a dictionary by hand.
+
+A cache may forget any entry at any time, so its user must be able to compute the entry again. The caches are not
+thread-safe, even for reads. An entry that grants access belongs in `runtime.decision_cache`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from cachetools import LRUCache, TTLCache
+
+from consilium.runtime.clock import monotonic_s
+
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+
+class BoundedCache(LRUCache[_K, _V]):
+    """A mapping that evicts its least recently used entries when their total size exceeds `size_max`.
+
+    An entry's size is 1, unless `size_of` measures its value. A value that is larger than the whole cache is not kept.
+    Reading an entry counts as a use, and so does iterating over `values` or `items`.
+    """
+
+    def __init__(self, size_max: int, size_of: Callable[[_V], int] | None = None) -> None:
+        super().__init__(size_max, size_of)
+
+    def __setitem__(self, key: _K, value: _V) -> None:
+        if self.getsizeof(value) <= self.maxsize:
+            super().__setitem__(key, value)
+        else:
+            self.pop(key, None)
+
+
+class ExpiringCache(TTLCache[_K, _V]):
+    """A mapping of at most `entries_max` entries, each of which expires `life_s` after it was last stored."""
+
+    def __init__(self, entries_max: int, life_s: float, clock_s: Callable[[], float] = monotonic_s) -> None:
+        super().__init__(entries_max, life_s, clock_s)
