@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final
 
-import structlog
 from aiohttp import hdrs, web
 
 from consilium.appkit.person_chart import PersonChart
@@ -34,17 +34,15 @@ from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.route_options import RouteOptions
 from consilium.gateway.rest.values import private_json_response
-from consilium.gateway.shared.upkeep import upkeep
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.jobs import BackgroundJob, JobRunner, Periodic
 
 EXPIRY_INTERVAL_S: Final = 30.0
 RULES_FRESH_S: Final = 2.0
 RULES_TIMEOUT_S: Final = 3.0
 TIMEOUT_MARGIN_S: Final = 5.0
 """The server's timeout exceeds a route's by this much, so that the route times out first and renders the error."""
-
-_log = structlog.get_logger("gateway")
 
 
 class ApplicationRoutes:
@@ -166,27 +164,33 @@ class ApplicationRoutes:
             shared.services, application, fhir_url, settings, shared.states[application]
         )
 
+    def jobs(self, fhir_url: str) -> list[BackgroundJob]:
+        """Return the applications' background jobs, each called `APPLICATION.JOB`, and the sweep of expired keys."""
+        jobs: list[BackgroundJob] = [
+            Periodic(f"{name}.{job.name}", job.interval_s, partial(self._run_job, name, job, fhir_url))
+            for name, application_routes in self._applications.items()
+            for job in application_routes.jobs
+        ]
+        return [*jobs, Periodic("gateway.idempotency_keys", EXPIRY_INTERVAL_S, self.sweep)]
+
     async def run_jobs(self, fhir_url: str) -> None:
         """Run the applications' background jobs until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            for name, application_routes in self._applications.items():
-                for job in application_routes.jobs:
-                    group.create_task(upkeep(job.interval_s, partial(self._run_job, name, job, fhir_url)))
-            await upkeep(EXPIRY_INTERVAL_S, self.sweep)
+        await JobRunner(self.jobs(fhir_url)).run()
 
     async def _run_job(self, application: str, job: Job, fhir_url: str) -> None:
-        shared = self._shared
-        if application not in await self.running():
+        if application not in await self._require_running():
             return
         context = await self._context(application, fhir_url)
-        try:
-            async with shared.services.database.exclusive(f"job-{application}-{job.name}", 0):
-                await job.run(context)
-        except Refused as refusal:
-            if refusal.code != "database.locked":  # Another gateway is running the job.
+        async with AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(
+                    context.database.exclusive(f"job-{application}-{job.name}", 0)
+                )
+            except Refused as refusal:
+                if refusal.code == "database.locked":  # Another gateway is running the job.
+                    return
                 raise
-        except Exception:  # noqa: BLE001 - An application's bug must not stop the gateway.
-            _log.exception("gateway.job_failed", application=application, job=job.name)
+            await job.run(context)
 
     async def sweep(self) -> None:
         """Delete the expired idempotency keys."""
