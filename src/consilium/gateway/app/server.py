@@ -19,6 +19,7 @@ from consilium.appkit.routes import Routes
 from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
+from consilium.database.jobs.status_reports import reporting_job
 from consilium.database.leases import RENEW_EVERY_S
 from consilium.database.registry import built_in_schemas
 from consilium.gateway import us_core
@@ -354,7 +355,12 @@ async def serve(
         settings.audit_log,
     )
     health = GatewayHealth(
-        session.rpc, charts, database, await asyncio.to_thread(built_in_schemas), context.recorder
+        session.rpc,
+        charts,
+        database,
+        await asyncio.to_thread(built_in_schemas),
+        context.recorder,
+        jobs=job_runner,
     )
     patient_search = StaffPatientSearch(exchange.directory, backfill, gate, session)
     contents = content_store(session, database, context.folder)
@@ -449,6 +455,7 @@ async def serve(
     job_runner.add(
         Service("charts.revocations", revocation_watcher.run, is_critical=True),
         Periodic("charts.expiry", SWEEP_INTERVAL_S, partial(_sweep, charts), is_critical=True),
+        reporting_job(database, job_runner, process="gateway"),
         *(smart.jobs if smart else ()),
         *subscriptions.jobs(),
         Periodic("patient_index.backfill", BACKFILL_INTERVAL_S, backfill.run),
@@ -466,7 +473,7 @@ async def serve(
             Periodic("images.recording", IMAGES_INTERVAL_S, dicomweb.record_waiting),
             *referrals.jobs(),
             *(inbox.jobs() if inbox else ()),
-            Service("applications", partial(applications.run_jobs, context.url)),
+            *applications.jobs(context.url),
         )
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()

@@ -29,6 +29,7 @@ from consilium.gateway.subscriptions import requests, sender, topics, wiring
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
+from consilium.runtime.jobs import JobRunner
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.gateway.endpoints import (
     CLINIC,
@@ -291,7 +292,7 @@ async def desk(
 
         charts = NewsCharts([_chart()])
         one.endpoint = await stack.enter_async_context(served(charts, parts))
-        running = asyncio.create_task(one.parts.run())
+        running = asyncio.create_task(JobRunner(one.parts.jobs()).run())
         try:
             yield one
             if running.done():
@@ -300,3 +301,5 @@ async def desk(
             running.cancel()
             with suppress(asyncio.CancelledError):
                 await running
+            await one.parts.close_websockets()
+            await one.parts.close_webhooks()
