@@ -16,7 +16,6 @@ from consilium.node.app.services import Services
 from consilium.node.app.startup import (
     NodeResources,
 )
-from consilium.node.app.supervision import Supervisor
 from consilium.node.consensus.forks import CAPABILITY as HEADERS
 from consilium.node.consensus.freshness import ASKABLE, KINDS as FRESHNESS_KINDS
 from consilium.node.consensus.restart import KINDS as RESTART_KINDS
@@ -44,6 +43,7 @@ from consilium.node.services.proxy.forwarding import CAPABILITY as CALLS, KINDS 
 from consilium.node.services.proxy.peer_messages import LIMITS as CALL_LIMITS
 from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
+from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.threads import AGREEMENT, own_threads
 
 LIMITS: Final[dict[int, int]] = (
@@ -84,7 +84,12 @@ def build_mesh(
 
 
 async def dispatch(
-    kernel: Kernel, services: Services, supervisor: Supervisor, peer: bytes, message_kind: int, body: bytes
+    kernel: Kernel,
+    services: Services,
+    failing_parts: FailingParts,
+    peer: bytes,
+    message_kind: int,
+    body: bytes,
 ) -> None:
     """Dispatch a message from the mesh. Raises PeerFault or Refused if the peer is at fault."""
     if message_kind in FRESHNESS_KINDS:
@@ -98,22 +103,22 @@ async def dispatch(
         with own_threads(AGREEMENT):
             await kernel.coordinator.handle(peer, message_kind, body)
     elif message_kind in ENVELOPE_KINDS:
-        with supervisor.isolate("envelope serving", MEANT_FOR_PEERS):
+        with failing_parts.isolate("envelope serving", MEANT_FOR_PEERS):
             await services.custody.handle(peer, message_kind, body)
     elif message_kind in LETTER_KINDS:
-        with supervisor.isolate("private data requests from peers", MEANT_FOR_PEERS):
+        with failing_parts.isolate("private data requests from peers", MEANT_FOR_PEERS):
             services.institution.letters.handle(peer, message_kind, body)
     elif message_kind in COPY_KINDS:
-        with supervisor.isolate("private data copies from peers", MEANT_FOR_PEERS):
+        with failing_parts.isolate("private data copies from peers", MEANT_FOR_PEERS):
             services.institution.private_data_repair.handle(peer, message_kind, body)
     elif message_kind in CALL_KINDS:
-        with supervisor.isolate("calls from peers", MEANT_FOR_PEERS):
+        with failing_parts.isolate("calls from peers", MEANT_FOR_PEERS):
             services.calls.handle(peer, message_kind, body)
     elif message_kind in ADDRESS_KINDS:
-        with supervisor.isolate("addresses from peers", MEANT_FOR_PEERS):
+        with failing_parts.isolate("addresses from peers", MEANT_FOR_PEERS):
             services.addresses.handle(peer, message_kind, body)
     elif message_kind in SNAPSHOT_KINDS:
-        with supervisor.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
+        with failing_parts.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
             await kernel.snapshots.handle(peer, message_kind, body)
     else:
         if message_kind == Kind.TIP:

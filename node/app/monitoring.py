@@ -15,12 +15,12 @@ from consilium.node.app.services import Services
 from consilium.node.app.startup import (
     NodeResources,
 )
-from consilium.node.app.supervision import Supervisor
 from consilium.node.consensus.block_time import block_time_status
 from consilium.node.consensus.executor import Commit
 from consilium.node.metrics.registry import Metrics
 from consilium.node.portal.pages import shown_at
 from consilium.node.rpc.status import NodeIdentity, NodeStatus
+from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.logging.setup import log_state
 from consilium.runtime.periodic import until_next_round_s
 
@@ -34,8 +34,9 @@ def build_status(
     kernel: Kernel,
     services: Services,
     members: Members,
-    supervisor: Supervisor,
+    failing_parts: FailingParts,
     rpc_status: Callable[[], Any],
+    job_status: Callable[[], Any],
 ) -> NodeStatus:
     """Build the status report. Each section is read when a client asks for it."""
     store, wallet, institution = resources.executor.store, resources.wallet, services.institution
@@ -71,7 +72,8 @@ def build_status(
             "rules": kernel.rule_watch.status,
             "rpc": rpc_status,
             "log": lambda: {"dropped": log_state().dropped, "problem": log_state().problem},
-            "failing": supervisor.status,
+            "failing": failing_parts.status,
+            "jobs": job_status,
             "clock": kernel.freshness.status,
             "invitations": services.invitations.status,
             "joining": services.admission.status,

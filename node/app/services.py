@@ -149,7 +149,7 @@ class Services:
         )
 
     def tasks(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the tasks that the supervisor restarts after a failure, by the name that the status shows."""
+        """Return the tasks that the job runner restarts after a failure, by the name that the status shows."""
         kernel, wallet, store = self._kernel, self._resources.wallet, self._resources.executor.store
         optional_tasks: dict[str, _BackgroundTask | None] = {
             "institution's wallet": wallet,

@@ -1,14 +1,16 @@
 """Run a node's tasks, and decide which failures halt it.
 
 If a consensus task fails, the node halts with the reason, because an inconsistent validator is worse than an absent
-one. The supervisor restarts all other tasks.
+one. The job runner restarts all other tasks.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
 
+import msgspec
 import structlog
 
 from consilium.config.loader import Config
@@ -18,10 +20,12 @@ from consilium.node.app.services import Services
 from consilium.node.app.startup import (
     NodeResources,
 )
-from consilium.node.app.supervision import Supervisor, is_contradiction
 from consilium.node.consensus.forks import Forked
 from consilium.node.stores.disk import note_contradiction
 from consilium.node.stores.fork_record import note_fork
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.failing_parts import FailingParts
+from consilium.runtime.jobs import BackgroundJob, JobRunner, JobStatus, Service
 from consilium.runtime.threads import AGREEMENT, own_threads
 
 _log = structlog.get_logger("consilium.node")
@@ -30,16 +34,23 @@ _log = structlog.get_logger("consilium.node")
 class Tasks:
     """Runs the tasks of one node."""
 
-    def __init__(self, config: Config, resources: NodeResources, supervisor: Supervisor) -> None:
+    def __init__(self, config: Config, resources: NodeResources, failing_parts: FailingParts) -> None:
         self._config = config
         self._resources = resources
-        self._supervisor = supervisor
+        self._failing_parts = failing_parts
+        self._runner = JobRunner(failing_parts=failing_parts)
+        self._consensus_names: list[str] = []
         self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def status(self) -> list[dict[str, Any]]:
+        """Return the `jobs` section of `NodeApi.status`. A consensus task works for as long as the node runs."""
+        statuses = [JobStatus(name, True, wall_ms()) for name in self._consensus_names]
+        return [msgspec.to_builtins(status) for status in (*statuses, *self._runner.status())]
 
     def on_broken(self, error: InvariantBroken) -> None:
         """Handle a fault raised while serving a request. Only an inconsistency halts the node."""
         if not is_contradiction(error):
-            self._supervisor.record_failure("chain reads", error)
+            self._failing_parts.record_failure("chain reads", error)
         elif not self._broken.done():
             self._broken.set_exception(error)
 
@@ -48,7 +59,7 @@ class Tasks:
         kernel: Kernel,
         services: Services,
         tick: Callable[[], Awaitable[None]],
-        supervised: Mapping[str, Callable[[], Awaitable[None]]],
+        jobs: Sequence[BackgroundJob],
         stop: asyncio.Event,
     ) -> None:
         """Run until `stop` is set or the node must restart. Raises the error of a task that halts the node."""
@@ -62,12 +73,12 @@ class Tasks:
             "tick": tick,
             "broken": self._until_broken,
         }
-        supervise = self._supervisor.supervise
-        restart_triggers = [
-            asyncio.create_task(supervise("snapshots", kernel.snapshots.run, halts=True, ends=True)),
-            asyncio.create_task(supervise("node's key", services.key_watch.run, ends=True)),
-            asyncio.create_task(supervise("recovery", kernel.coordinator.run, halts=True, ends=True)),
-        ]
+        self._consensus_names = [name for name in consensus_tasks if name != "broken"]
+        restart_triggers = self._start(
+            Service("snapshots", kernel.snapshots.run, may_end=True, halts_on=is_contradiction),
+            Service("node's key", services.key_watch.run, may_end=True),
+            Service("recovery", kernel.coordinator.run, may_end=True, halts_on=is_contradiction),
+        )
         tasks = [
             *restart_triggers,
             *(
@@ -75,15 +86,15 @@ class Tasks:
                 for name, run in consensus_tasks.items()
             ),
             # It scans the chain store for corruption, which must halt consensus.
-            asyncio.create_task(supervise("housekeeper", services.housekeeper.run, halts=True)),
-            *(asyncio.create_task(supervise(name, run)) for name, run in supervised.items()),
+            *self._start(Service("housekeeper", services.housekeeper.run, halts_on=is_contradiction)),
+            *self._start(*jobs),
             asyncio.create_task(stop.wait(), name="stop"),
         ]
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
             self._resources.custody.vault.interrupt()
-            self._supervisor.stop_restarting()
+            self._runner.stop_restarting()
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
@@ -102,8 +113,19 @@ class Tasks:
         if not stop.is_set() and all(task.cancelled() for task in restart_triggers):
             raise InvariantBroken("a task of the node stopped unexpectedly")
 
+    def _start(self, *jobs: BackgroundJob) -> list[asyncio.Task[None]]:
+        self._runner.add(*jobs)
+        return [asyncio.create_task(self._runner.keep_running(job), name=job.name) for job in jobs]
+
     async def _until_broken(self) -> None:
         await self._broken
+
+
+def is_contradiction(error: BaseException) -> bool:
+    """Return whether the error means that stored data is wrong, as opposed to temporarily unreadable."""
+    return isinstance(error, InvariantBroken) and (
+        not error.code.startswith("store.") or error.code == "store.corrupt"
+    )
 
 
 async def _run_consensus_task(run: Callable[[], Awaitable[None]]) -> None:

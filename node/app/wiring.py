@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final
@@ -36,7 +35,6 @@ from consilium.node.app.startup import (
     NodeResources,
     open_parts,
 )
-from consilium.node.app.supervision import Supervisor
 from consilium.node.app.tasks import Tasks
 from consilium.node.consensus.executor import Commit
 from consilium.node.consensus.handover import HandoverCourier
@@ -50,6 +48,8 @@ from consilium.node.rpc.history import HistoryFile
 from consilium.node.stores.disk import OpenStores, open_stores
 from consilium.node.stores.milestone import keep_milestone
 from consilium.p2p.mesh import Mesh
+from consilium.runtime.failing_parts import FailingParts
+from consilium.runtime.jobs import BackgroundJob, Service
 from consilium.runtime.periodic import periodically
 
 TICK_S: Final = 1.0
@@ -93,8 +93,8 @@ class _Node:
         self._config = config
         self._resources = resources
         self._reloads = reloads
-        self._supervisor = Supervisor()
-        self._tasks = Tasks(config, resources, self._supervisor)
+        self._failing_parts = FailingParts()
+        self._tasks = Tasks(config, resources, self._failing_parts)
         self._metrics = metrics = Metrics()
         self._members = members = Members(config, resources)
         mesh = build_mesh(mesh_type, config, resources, members, self._receive)
@@ -117,7 +117,14 @@ class _Node:
             answer_call=self._answer_call,
         )
         self._status = build_status(
-            config, resources, kernel, services, members, self._supervisor, self._rpc_status
+            config,
+            resources,
+            kernel,
+            services,
+            members,
+            self._failing_parts,
+            self._rpc_status,
+            self._tasks.status,
         )
         self._listeners = build_listeners(
             config, resources, kernel, services, self._status, metrics, self._tasks.on_broken
@@ -151,7 +158,7 @@ class _Node:
             )
             if self._resources.test_clock is not None:
                 _log.warning("node.test_clock", ahead_ms=self._resources.test_clock.ahead_ms)
-            await self._tasks.run(self._kernel, self._services, self._tick, self._supervised(), stop)
+            await self._tasks.run(self._kernel, self._services, self._tick, self._jobs(), stop)
             # Backups may have been set up since the start, and a restart without them would stop the journal.
             config = msgspec.structs.replace(self._config, backup=self._services.backups.settings)
             return with_ports(config, mesh.port, rpc_port)
@@ -161,7 +168,7 @@ class _Node:
             await asyncio.gather(*(listener.stop() for listener in (rpc, portal) if listener is not None))
             await mesh.stop()
 
-    def _supervised(self) -> dict[str, Callable[[], Awaitable[None]]]:
+    def _jobs(self) -> list[BackgroundJob]:
         """Return the tasks that run outside consensus."""
         tasks = self._services.tasks()
         history = HistoryFile(self._config.data_dir / HISTORY_FILE)
@@ -173,12 +180,12 @@ class _Node:
         tasks["event loop monitor"] = partial(sample_loop_lag, self._metrics)
         if self._reloads is not None:
             tasks["configuration reload"] = partial(self._reloads.run, self._reload)
-        return tasks
+        return [Service(name, run) for name, run in tasks.items()]
 
     # Calls from lower parts to higher ones
 
     async def _receive(self, peer: bytes, kind: int, body: bytes) -> None:
-        await dispatch(self._kernel, self._services, self._supervisor, peer, kind, body)
+        await dispatch(self._kernel, self._services, self._failing_parts, peer, kind, body)
 
     async def _answer_call(self, encrypted_call: bytes) -> bytes | None:
         handler = self._listeners.encrypted_calls
@@ -190,7 +197,7 @@ class _Node:
     def _on_commit(self, commit: Commit) -> None:
         """Notify the node's parts of a committed block."""
         kernel, services = self._kernel, self._services
-        isolate = partial(self._supervisor.isolate, propagated=(InvariantBroken,))
+        isolate = partial(self._failing_parts.isolate, propagated=(InvariantBroken,))
         with isolate("commit notification"):
             kernel.submissions.committed(commit)
         if may_change_members(commit):
@@ -214,7 +221,7 @@ class _Node:
             self._kernel.driver.tick()
             self._kernel.broadcasts.announce_tip()
             self._members.expire_replaced_keys(self._kernel.mesh)
-            with self._supervisor.isolate("metrics"):
+            with self._failing_parts.isolate("metrics"):
                 sample_kernel(self._metrics, self._kernel, self._services)
 
         await periodically(TICK_S, tick, wait_first=True)

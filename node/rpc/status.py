@@ -71,7 +71,8 @@ class NodeStatus:
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
     `replication`, `letters`, `evidence`, `forks`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
-    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses`, `applications` and `portal`.
+    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses`, `applications`, `jobs` and
+    `portal`.
     """
     clock_ms: Callable[[], int]
     names: Mapping[bytes, str] = field(default_factory=dict)

@@ -41,7 +41,6 @@ EXCEPTIONS = {
         "client/rpc/failover.py:answer",
     ),
     "The loop is a background task of the node, or it pauses only to limit its load.": (
-        "node/app/supervision.py:supervise",
         "node/consensus/forks.py:run",
         "node/consensus/joining.py:run",
         "node/consensus/restart.py:_report_lost_vote_log",
@@ -49,6 +48,7 @@ EXCEPTIONS = {
         "node/stores/housekeeping.py:_rest",
         "node/stores/state_scan.py:search",
         "node/sync/snapshots.py:run",
+        "runtime/jobs.py:keep_running",
     ),
 }
 

@@ -265,8 +265,8 @@ class Meter:
 
 
 def _task_name(coroutine) -> str:
-    """Return a coroutine's name, and the name of the part that it runs if it is a supervisor."""
+    """Return a coroutine's name, and the name of the declared job that it runs."""
     frame = getattr(coroutine, "cr_frame", None)
-    part = frame.f_locals.get("component") if frame else None
+    part = getattr(frame.f_locals.get("job"), "name", None) if frame else None
     name = getattr(coroutine, "__qualname__", "").replace(".<locals>", "")
     return f"{name} ({part})" if isinstance(part, str) else name

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import nullcontext
 from dataclasses import KW_ONLY, dataclass
 from typing import Final, NoReturn, Protocol, TypeVar
 
@@ -20,14 +21,18 @@ import structlog
 
 from consilium.ledger.errors import Refused, sole_error
 from consilium.runtime.clock import monotonic_s, wall_ms
+from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.periodic import Tolerance, periodically
 from consilium.runtime.retry import RESTART, Retry
+from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import Nature, nature_of
 
 RECOVERED_AFTER_S: Final = 30.0
 """A restarted job counts as recovered after running this long."""
 RESUME_AFTER_OUTAGE_S: Final = 2.0
+RESUME_PART_MAX_S: Final = 10.0
+"""The longest delay before a node's job restarts after an error that may pass, such as a database's failover."""
 
 _Result = TypeVar("_Result")
 _log = structlog.get_logger("consilium.jobs")
@@ -82,20 +87,28 @@ async def in_own_task(work: Awaitable[_Result]) -> _Result:
 class JobProgress:
     """Receives a running job's successes and failures, and logs each kind of failure at a limited rate."""
 
-    def __init__(self, name: str, *, is_critical: bool = False) -> None:
+    def __init__(
+        self, name: str, *, is_critical: bool = False, failing_parts: FailingParts | None = None
+    ) -> None:
         self.status = JobStatus(name, is_critical)
+        self.failing_parts = failing_parts
         self._throttle = LogThrottle()
 
     def note_success(self) -> None:
         """Record that the job has finished a round or an item, or has found nothing to do."""
-        if self.status.last_error:
+        if self.failing_parts is not None:
+            self.failing_parts.mark_healthy(self.status.name)
+        elif self.status.last_error:
             _log.info("jobs.recovered", job=self.status.name)
             self._throttle = LogThrottle()
         self._update(last_success_ms=wall_ms(), last_error="", failing_since_ms=None)
 
     def note_failure(self, error: BaseException) -> None:
         """Record an error that keeps the whole job from working."""
-        self._log_error("jobs.paused", error)
+        if self.failing_parts is not None:
+            self.failing_parts.record_failure(self.status.name, error, is_job=True)
+        else:
+            self._log_error("jobs.paused", error)
         self._update(last_error=code_of(error), failing_since_ms=self.status.failing_since_ms or wall_ms())
 
     def note_item_failure(self, error: BaseException) -> None:
@@ -140,6 +153,9 @@ class Periodic:
 
     A failed round is repeated after the interval, or after the delay of `backoff`. A critical job survives only an
     error that may pass. See `runtime.periodic.periodically` for `wait_first` and `rest_factor`.
+
+    In a node, a failed round restarts a job that has no `backoff`. `prepare` runs at each start, and `clean_up` at
+    each end.
     """
 
     name: str
@@ -149,6 +165,8 @@ class Periodic:
     wait_first: bool = True
     rest_factor: float = 0.0
     backoff: Retry | None = None
+    prepare: Callable[[], Awaitable[object]] | None = None
+    clean_up: Callable[[], Awaitable[object]] | None = None
     is_critical: bool = False
 
     async def run(self, progress: JobProgress) -> NoReturn:
@@ -162,15 +180,23 @@ class Periodic:
         def report(error: Exception) -> None:
             if self.is_critical and not is_transient(sole_error(error)):
                 raise error
+            if progress.failing_parts is not None and self.backoff is None:
+                raise error
             progress.note_failure(sole_error(error))
 
-        await periodically(
-            self.interval_s,
-            run_round,
-            wait_first=self.wait_first,
-            rest_factor=self.rest_factor,
-            tolerance=Tolerance((Exception,), lambda failure: report(failure.error), self.backoff),
-        )
+        try:
+            if self.prepare is not None:
+                await self.prepare()
+            await periodically(
+                self.interval_s,
+                run_round,
+                wait_first=self.wait_first,
+                rest_factor=self.rest_factor,
+                tolerance=Tolerance((Exception,), lambda failure: report(failure.error), self.backoff),
+            )
+        finally:
+            if self.clean_up is not None:
+                await self.clean_up()
 
     async def run_once(self) -> None:
         """Run one round now, and raise its error. Tests and the simulator call this instead of `run`."""
@@ -179,12 +205,19 @@ class Periodic:
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """Work with a loop and an error policy of its own, such as the audit spool. It works for as long as it runs."""
+    """Work with a loop and an error policy of its own, such as the audit spool. It works for as long as it runs.
+
+    Attributes:
+        may_end: Whether `serve` may return, which ends the job. A node then restarts.
+        halts_on: Returns whether an error must stop the process, although the job is restarted after others.
+    """
 
     name: str
     serve: Callable[[], Awaitable[object]]
     _: KW_ONLY
     is_critical: bool = False
+    may_end: bool = False
+    halts_on: Callable[[BaseException], bool] | None = None
 
     async def run(self, progress: JobProgress) -> None:
         """Serve until cancelled."""
@@ -202,9 +235,17 @@ class Service:
 
 
 class JobRunner:
-    """Runs one process's jobs. Raises ValueError if two of them have the same name."""
+    """Runs one process's jobs. Raises ValueError if two of them have the same name.
 
-    def __init__(self, jobs: Iterable[BackgroundJob] = ()) -> None:
+    A node passes `failing_parts`, which then receives and logs the failures. Each job also gets its own thread pool,
+    so that a job that hangs cannot hold up consensus.
+    """
+
+    def __init__(
+        self, jobs: Iterable[BackgroundJob] = (), *, failing_parts: FailingParts | None = None
+    ) -> None:
+        self._failing_parts = failing_parts
+        self._is_stopping = False
         self.jobs: list[BackgroundJob] = []
         self._progress_by_name: dict[str, JobProgress] = {}
         self.add(*jobs)
@@ -214,7 +255,9 @@ class JobRunner:
         for job in jobs:
             if job.name in self._progress_by_name:
                 raise ValueError(f"two background jobs are called {job.name}")
-            self._progress_by_name[job.name] = JobProgress(job.name, is_critical=job.is_critical)
+            self._progress_by_name[job.name] = JobProgress(
+                job.name, is_critical=job.is_critical, failing_parts=self._failing_parts
+            )
             self.jobs.append(job)
 
     def status(self) -> list[JobStatus]:
@@ -226,22 +269,44 @@ class JobRunner:
         try:
             async with asyncio.TaskGroup() as group:
                 for job in self.jobs:
-                    group.create_task(self._keep_running(job), name=job.name)
+                    group.create_task(self.keep_running(job), name=job.name)
         except ExceptionGroup as errors:
             raise sole_error(errors) from None
 
-    async def _keep_running(self, job: BackgroundJob) -> NoReturn:
+    def stop_restarting(self) -> None:
+        """Let jobs end if they fail. Call this before you cancel the tasks of `keep_running`.
+
+        A job that fails while it is being cancelled raises its own error, which can hide the cancellation.
+        """
+        self._is_stopping = True
+
+    async def keep_running(self, job: BackgroundJob) -> None:
+        """Run one declared job, and restart it after failures. Use this instead of `run` to watch other tasks too."""
         progress, failure_count = self._progress_by_name[job.name], 0
-        while True:
-            started_s = monotonic_s()
-            try:
-                await in_own_task(job.run(progress))
-                raise RuntimeError(f"the job {job.name} ended unexpectedly")
-            except Exception as error:
-                progress.note_failure(cause := sole_error(error))
-                if job.is_critical:
-                    raise
-            failure_count = 1 if monotonic_s() - started_s > RECOVERED_AFTER_S else failure_count + 1
-            await asyncio.sleep(
-                RESUME_AFTER_OUTAGE_S if is_transient(cause) else RESTART.delay_s(failure_count)
-            )
+        may_end, halts_on = (job.may_end, job.halts_on) if isinstance(job, Service) else (False, None)
+        with nullcontext() if self._failing_parts is None else own_threads(job.name):
+            while True:
+                started_s = monotonic_s()
+                try:
+                    # A task in between would delay the news of such a job's end, or hide its last error.
+                    await (job.run(progress) if may_end or halts_on else in_own_task(job.run(progress)))
+                    if may_end:
+                        return
+                    raise RuntimeError(f"the job {job.name} ended unexpectedly")
+                except Exception as error:
+                    cause = sole_error(error)
+                    if halts_on is not None and halts_on(cause):
+                        raise cause from None
+                    progress.note_failure(cause)
+                    if job.is_critical:
+                        raise
+                if self._is_stopping:
+                    return
+                failure_count = 1 if monotonic_s() - started_s > RECOVERED_AFTER_S else failure_count + 1
+                await asyncio.sleep(self._restart_delay_s(cause, failure_count))
+
+    def _restart_delay_s(self, error: BaseException, failure_count: int) -> float:
+        delay_s = RESTART.delay_s(failure_count)
+        if not is_transient(error):
+            return delay_s
+        return RESUME_AFTER_OUTAGE_S if self._failing_parts is None else min(delay_s, RESUME_PART_MAX_S)

@@ -14,7 +14,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config, read_ports
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused, StoreFailed
-from consilium.node.app import startup, supervision, wiring
+from consilium.node.app import startup, wiring
 from consilium.node.app.wiring import run_node
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.rule_watch import RuleWatch
@@ -33,6 +33,7 @@ from consilium.node.stores.housekeeping import Housekeeper
 from consilium.node.stores.promises import promise_owner
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.p2p.mesh import Mesh
+from consilium.runtime import jobs
 from consilium.runtime.files import create_token, load_node_key, read_secret
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import MemoryKV, Write
@@ -203,13 +204,17 @@ def unable(*given: object) -> None:
 async def test_a_failure_outside_consensus_is_reported_and_retried(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(supervision, "RESTART", supervision.RESTART._replace(first_s=0.01))
+    monkeypatch.setattr(jobs, "RESTART", jobs.RESTART._replace(first_s=0.01))
     with monkeypatch.context() as broken:
         for part in (Housekeeper, Oversight, Eraser, Replicator, Checker, RuleWatch):
             broken.setattr(part, "run", unable)
         async with started(folder) as (node, rpc):
             await records.enrol(node.session(rpc), "practitioner", Wallet.create("one"))
-            failing = {one["part"]: one for one in (await rpc.status())["failing"]}
+            status = await rpc.status()
+    failing = {one["part"]: one for one in status["failing"]}
+    jobs_by_name = {job["name"]: job for job in status["jobs"]}
+    assert jobs_by_name["eraser"]["last_error"] == "OSError"
+    assert jobs_by_name["driver"]["is_critical"]
     assert {*failing} >= {"housekeeper", "oversight", "eraser", "replication", "checker", "rule watch"}
     assert "Too many open files" in failing["housekeeper"]["reason"]
 
