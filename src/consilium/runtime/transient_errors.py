@@ -1,4 +1,12 @@
-"""Distinguish transient errors, after which a retry may succeed, from definite rejections."""
+"""The one table that says whether an error will pass.
+
+    nature_of(Refused("rpc.unreachable"))  # OUTAGE: all work waits.
+    nature_of(Refused("quota.patient_full"))  # LATER: this item waits, and the others continue.
+    nature_of(Refused("rpc.request_too_large"))  # FINAL: a retry cannot help.
+
+An error that affects every call, such as a wrong token, is an outage even if an operator must repair its cause. A
+caller may treat a single code differently if it gives the reason, but it keeps no list or prefix of its own.
+"""
 
 from __future__ import annotations
 
@@ -6,31 +14,6 @@ import enum
 from typing import Final
 
 from consilium.ledger.errors import Refused
-
-AREAS: Final = frozenset({"custodian", "mempool", "quota", "rpc", "vault"})
-"""The prefixes of the errors with which a node fails to serve a call."""
-CODES: Final = frozenset({"identity.key_expired", "keys.no_online_key", "recovery.unconfirmed"})
-"""Such errors with other prefixes."""
-PERMANENT_CODES: Final = frozenset(
-    {
-        "custodian.bad_signature",
-        "custodian.nothing_allowed",
-        "custodian.release_too_large",
-        "custodian.unlisted",
-        "rpc.answer_too_large",
-        "rpc.invalid_params",
-        "rpc.invalid_request",
-        "rpc.parse_error",
-        "rpc.request_too_large",
-        "vault.deleted",
-        "vault.oversized",
-        "vault.unknown",
-    }
-)
-"""The errors that are caused by one call's content, so that repeating it would only hold up the calls behind it.
-
-An error that affects every call, such as a wrong token, is transient even if an operator must repair its cause.
-"""
 
 
 class Nature(enum.Enum):
@@ -44,86 +27,114 @@ class Nature(enum.Enum):
     """A retry cannot help."""
 
 
+def _entries(nature: Nature, **names_by_area: str) -> dict[str, Nature]:
+    return {f"{area}.{name}": nature for area, names in names_by_area.items() for name in names.split()}
+
+
 NATURES: Final[dict[str, Nature]] = {
-    "custodian.disabled": Nature.OUTAGE,
-    "custodian.fork": Nature.OUTAGE,
-    "database.denied": Nature.OUTAGE,
-    "database.foreign": Nature.OUTAGE,
-    "database.full": Nature.OUTAGE,
-    "database.lock_lost": Nature.OUTAGE,
-    "database.locked": Nature.OUTAGE,
-    "database.missing": Nature.OUTAGE,
-    "database.newer_version": Nature.OUTAGE,
-    "database.pooling": Nature.OUTAGE,
-    "database.suspended": Nature.OUTAGE,
-    "database.unreachable": Nature.OUTAGE,
-    "database.wallet_outdated": Nature.OUTAGE,
-    "identity.key_expired": Nature.OUTAGE,
-    "keys.no_online_key": Nature.OUTAGE,
-    "mempool.author_full": Nature.OUTAGE,
-    "mempool.full": Nature.OUTAGE,
-    "quota.member_full": Nature.OUTAGE,
-    "recovery.unconfirmed": Nature.OUTAGE,
-    "rpc.behind": Nature.OUTAGE,
-    "rpc.busy": Nature.OUTAGE,
-    "rpc.client_outdated": Nature.OUTAGE,
-    "rpc.forbidden_host": Nature.OUTAGE,
-    "rpc.shutting_down": Nature.OUTAGE,
-    "rpc.slow_subscriber": Nature.OUTAGE,
-    "rpc.timeout": Nature.OUTAGE,
-    "rpc.too_many_subscriptions": Nature.OUTAGE,
-    "rpc.unauthorised": Nature.OUTAGE,
-    "rpc.unreachable": Nature.OUTAGE,
-    "rpc.unsupported_media": Nature.OUTAGE,
-    "rpc.websocket_needed": Nature.OUTAGE,
-    "vault.behind": Nature.OUTAGE,
-    "vault.no_client": Nature.OUTAGE,
-    "vault.no_room": Nature.OUTAGE,
-    "vault.unavailable": Nature.OUTAGE,
-    "vault.wrong_wallet": Nature.OUTAGE,
-    "custodian.incomplete": Nature.LATER,
-    "custodian.no_conditions": Nature.LATER,
-    "custodian.no_decision": Nature.LATER,
-    "custodian.no_share": Nature.LATER,
-    "custodian.not_ours": Nature.LATER,
-    "custodian.stale": Nature.LATER,
-    "custodian.too_few_nodes": Nature.LATER,
-    "custodian.untold": Nature.LATER,
-    "jobs.timeout": Nature.LATER,
-    "quota.patient_full": Nature.LATER,
-    "rpc.internal": Nature.LATER,
-    "rpc.remote_error": Nature.LATER,
-    "rpc.unknown_method": Nature.LATER,
-    "vault.damaged": Nature.LATER,
-    "database.damaged": Nature.FINAL,
-    "database.earlier_files": Nature.FINAL,
-    "database.erased": Nature.FINAL,
-    "database.not_empty": Nature.FINAL,
-    "database.not_migrated": Nature.FINAL,
-    "database.unknown_store": Nature.FINAL,
-    "merge.conflict": Nature.FINAL,
-    "merge.no_reason": Nature.FINAL,
-    "merge.unknown": Nature.FINAL,
-    "vault.exposed": Nature.FINAL,
-    **dict.fromkeys(PERMANENT_CODES, Nature.FINAL),
+    **_entries(
+        Nature.OUTAGE,
+        chain="contradicted forked",
+        cluster="not_ready",
+        custodian="disabled fork",
+        database="denied earlier_files foreign full lock_lost locked missing newer_version not_migrated pooling "
+        "suspended unreachable wallet_outdated",
+        following="busy undecided unreachable",
+        gateway="not_logged unreachable",
+        identity="key_expired",
+        keys="no_online_key",
+        mempool="author_full full",
+        patients="directory_unusable",
+        quota="member_full",
+        receiving="cannot_record full stuck",
+        recovery="unconfirmed",
+        rpc="behind busy client_outdated forbidden_host shutting_down slow_subscriber timeout "
+        "too_many_subscriptions unauthorised unreachable unsupported_media websocket_needed",
+        smart="suspended",
+        store="full io_error locked no_memory no_rights read_only too_many_files",
+        transaction="wrong_chain wrong_version",
+        vault="behind no_client no_room unavailable wrong_wallet",
+    ),
+    **_entries(
+        Nature.LATER,
+        carrying="too_often",
+        chain="unknown_height",
+        corrections="outdated",
+        custodian="incomplete no_conditions no_decision no_share not_ours stale too_few_nodes untold",
+        gateway="in_progress records_missing too_often worker_lost",
+        institutions="unreached",
+        invitation="no_answer",
+        jobs="timeout",
+        letters="full not_here stale_request",
+        notices="too_many",
+        patients="too_few_parts too_often",
+        quota="patient_full",
+        receipt="not_certified",
+        receiving="taken_over",
+        records="enrolment_suspended epoch_ended",
+        review="full",
+        rpc="internal remote_error unknown_method",
+        smart="busy unreachable",
+        transaction="duplicate expired postponed too_far_ahead unknown",
+        vault="damaged",
+    ),
+    **_entries(
+        Nature.FINAL,
+        carrying="not_from_home off",
+        chain="before_snapshot few_archives height_pruned rival",
+        custodian="bad_signature nothing_allowed release_too_large unlisted",
+        database="damaged erased not_empty unknown_store",
+        following="bad_answer bad_list bad_source denied elsewhere export_failed many_gone stopped unsuited "
+        "untrusted unusable",
+        gateway="bad_request deleted denied drafts_full ended hook_refused key_reused no_format no_permission "
+        "not_found not_patched out_of_scope reason_required response_gone stale subscriptions_full "
+        "subscriptions_unusable too_costly too_large unauthorised unsupported_media",
+        receiving="unknown_patient unusable",
+        rpc="answer_too_large invalid_params invalid_request parse_error request_too_large",
+        store="corrupt exists missing newer_format older_format sound wrong_chain",
+        transaction="bad_signature no_operations too_heavy unknown_operation",
+        vault="deleted exposed oversized unknown",
+    ),
 }
+"""The nature of each code of the infrastructure. An application's manifest adds its own codes."""
+
+NODE_AREAS: Final = frozenset({"custodian", "mempool", "quota", "rpc", "vault"})
+"""The prefixes of the errors with which a node fails to serve a call."""
+_OTHER_NODE_CODES: Final = frozenset({"identity.key_expired", "keys.no_online_key", "recovery.unconfirmed"})
 
 
 def nature_of(refusal: Refused) -> Nature:
-    """Return whether an error will pass. An unknown code is final."""
-    return NATURES.get(refusal.code, Nature.FINAL)
+    """Return whether an error will pass.
+
+    A code without an entry is final, unless it is a newer node's failure to serve a call.
+    """
+    return NATURES.get(refusal.code) or (Nature.LATER if is_node_error(refusal) else Nature.FINAL)
+
+
+def is_transient_error(refusal: Refused) -> bool:
+    """Return whether the same step may succeed later."""
+    return nature_of(refusal) is not Nature.FINAL
+
+
+def is_outage(refusal: Refused) -> bool:
+    """Return whether an error says nothing about its item, because every item would fail in the same way."""
+    return nature_of(refusal) is Nature.OUTAGE
 
 
 def is_node_error(refusal: Refused) -> bool:
-    """Return whether a node failed to serve a call. Such an error is no decision of the ledger."""
-    return refusal.code.partition(".")[0] in AREAS or refusal.code in CODES
+    """Return whether a node failed to serve a call. Such an error may be final, but is no decision on access."""
+    return refusal.code.partition(".")[0] in NODE_AREAS or refusal.code in _OTHER_NODE_CODES
 
 
 def is_permanent_error(refusal: Refused) -> bool:
     """Return whether a node failed to serve a call because of its content, so that a retry would fail too."""
-    return refusal.code in PERMANENT_CODES
+    return is_node_error(refusal) and not is_transient_error(refusal)
 
 
-def is_transient_error(refusal: Refused) -> bool:
-    """Return whether the same call may succeed later, so that a write should wait."""
-    return is_node_error(refusal) and not is_permanent_error(refusal)
+def may_have_committed(refusal: Refused) -> bool:
+    """Return whether the submission of a transaction ended without the node's answer about its outcome.
+
+    Even a final error counts, because it may come from the wait that follows a successful submission. The caller must
+    find out what happened before it signs the operation again.
+    """
+    return refusal.code.partition(".")[0] == "rpc"

@@ -12,8 +12,10 @@ from consilium.applications.claims.workflows import sync
 from consilium.applications.devices.workflows import recording
 from consilium.applications.prescription.routes import shared
 from consilium.formats import strict
-from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import PERMANENT_CODES
+from consilium.ledger.errors import Refused, refused_by_others
+from consilium.runtime.transient_errors import NATURES, is_permanent_error
+
+PERMANENT_CODES = {code for code in NATURES if is_permanent_error(refused_by_others(code, ""))}
 
 
 @pytest.mark.parametrize("code", [*sorted(PERMANENT_CODES), "rpc.timeout", "rpc.unreachable"])
