@@ -71,8 +71,7 @@ AREAS: Final = {
             "Read the resource again and create the patch for that version.",
         ),
         "gateway.not_found": CatalogueEntry(
-            "The resource is not in any chart that you have open, or the FHIR endpoint does not serve this "
-            "URL.",
+            "The resource does not exist, you may not read it, or the FHIR endpoint does not serve this URL.",
             "Check the resource type and id. To list a chart's resources, use a search or "
             "`Patient/[id]/$everything`.",
         ),

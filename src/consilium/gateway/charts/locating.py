@@ -7,7 +7,8 @@ search would.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final
 
 from consilium.client.session import Session
@@ -56,17 +57,47 @@ async def open_by_resource_ids(
             if await gate.hidden_patients(requester, [patient]):
                 request_facts.report_refusal([patient])
                 continue
-            chart = await charts.open(requester, patient)
-            opened_charts.append(await without_blocked(gate, requester, chart))
+            chart = await without_blocked(gate, requester, await charts.open(requester, patient))
         except Refused as refusal:
             # Asking for a reason would confirm that a forbidden record exists.
             is_forbidden = refusal.code == "gateway.denied" or (
                 refusal.code == "gateway.reason_required"
-                and not await LedgerAccessPredictor(requester.session.rpc).readable(requester, record_ids)
+                and not await _may_read_any(gate, requester, patient, record_ids)
             )
             if not is_forbidden:
                 raise
+            continue
+        # The warnings about a chart would tell the requester whose record a forbidden id names.
+        if _has_any(chart, record_ids) or (
+            chart.is_incomplete and await _may_read_any(gate, requester, patient, record_ids)
+        ):
+            opened_charts.append(chart)
     return opened_charts
+
+
+async def is_forbidden_id(gate: Gate, requester: FhirRequester, resource_id: str) -> bool:
+    """Return whether an id names a record that the requester may not read. This opens no chart."""
+    for patient, record_ids in (await _records_by_patient(requester, [resource_id])).items():
+        return not await _may_read_any(gate, requester, patient, record_ids)
+    return False
+
+
+def _has_any(chart: OpenChart, record_ids: Sequence[bytes]) -> bool:
+    resource_ids = {record_id.hex() for record_id in record_ids}
+    return any(
+        entry.id in resource_ids or entry.record in record_ids
+        for entry in chain(chart, *chart.older.values())
+    )
+
+
+async def _may_read_any(
+    gate: Gate, requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]
+) -> bool:
+    """Predict the ledger's decision, and add the blocks in the patient's other accounts."""
+    for record_id in await LedgerAccessPredictor(requester.session.rpc).readable(requester, record_ids):
+        if not await gate.is_record_denied(requester, patient, record_id):
+            return True
+    return False
 
 
 async def _records_by_patient(

@@ -13,10 +13,11 @@ import base64
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import partial, wraps
 from typing import Any, Final
 
 from aiohttp import hdrs, web
+from aiohttp.typedefs import Handler
 
 from consilium.client.documents.listings import facts_of
 from consilium.contracts.records.records import RECORDS
@@ -24,7 +25,7 @@ from consilium.formats import strict
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import link_warnings
-from consilium.gateway.charts.locating import not_found_error, open_by_resource_ids
+from consilium.gateway.charts.locating import is_forbidden_id, not_found_error, open_by_resource_ids
 from consilium.gateway.charts.merged import (
     as_one_chart,
     shown_under,
@@ -80,12 +81,35 @@ def routes(
     return [
         web.get(everything_path, reader.everything),
         web.post(everything_path, reader.everything),
-        web.get(f"{ROOT}/{PROVENANCE}/{ID}/$receipt", reader.receipt),
-        web.get(f"{ROOT}/Binary/{ID}", reader.original),
-        web.get(f"{ROOT}/{TYPE}/{ID}", reader.read),
-        web.get(f"{ROOT}/{TYPE}/{ID}/_history", reader.history),
-        web.get(f"{ROOT}/{TYPE}/{ID}/_history/{{version:[A-Za-z0-9.\\-]{{1,64}}}}", reader.vread),
+        web.get(f"{ROOT}/{PROVENANCE}/{ID}/$receipt", _concealing(reader.receipt, PROVENANCE)),
+        web.get(f"{ROOT}/Binary/{ID}", _concealing(reader.original, "Binary")),
+        web.get(f"{ROOT}/{TYPE}/{ID}", _concealing(reader.read)),
+        web.get(f"{ROOT}/{TYPE}/{ID}/_history", _concealing(reader.history)),
+        web.get(
+            f"{ROOT}/{TYPE}/{ID}/_history/{{version:[A-Za-z0-9.\\-]{{1,64}}}}", _concealing(reader.vread)
+        ),
     ]
+
+
+def _concealing(handler: Handler, route_type: str = "") -> Handler:
+    """Answer a forbidden id like an unknown one in strict mode, where asking for a reason would confirm the record."""
+
+    @wraps(handler)
+    async def handle(request: web.Request) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except Refused as refusal:
+            resource_type, resource_id = route_type or request.match_info["type"], request.match_info["id"]
+            if (
+                refusal.code == "gateway.reason_required"
+                and resource_type != "Patient"
+                and request[ADMITTED].patient is None  # A launch needs the reason for every id.
+                and await is_forbidden_id(request.app[GATE], request[ADMITTED], resource_id.partition(".")[0])
+            ):
+                raise not_found_error(resource_type, resource_id) from None
+            raise
+
+    return handle
 
 
 class _Reader:

@@ -20,7 +20,7 @@ from aiohttp import hdrs, web
 from consilium.client.operations.records.durability import durability_of
 from consilium.client.rpc.durability import DURABLE
 from consilium.formats.fhir import definitions
-from consilium.gateway.charts.locating import open_by_resource_ids
+from consilium.gateway.charts.locating import not_found_error, open_by_resource_ids
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
@@ -157,9 +157,7 @@ class _WriteHandler:
                 is_readable = any(entry.record == newest_version.entry.record for entry in chart)
             record_id = newest_version.entry.record if is_readable else None
         if record_id is None:
-            raise Refused(
-                "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you have open"
-            )
+            raise not_found_error(resource_type, resource_id)
         if newest_version is not None and newest_version.accepted is not None:
             batch = await pending_writes.batch_of(newest_version.accepted)
         else:

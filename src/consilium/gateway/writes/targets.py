@@ -22,7 +22,7 @@ from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.wards.members import KnownPatients, Person
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.locating import open_by_resource_ids, patient_of_record
+from consilium.gateway.charts.locating import not_found_error, open_by_resource_ids, patient_of_record
 from consilium.gateway.charts.merged import as_one_chart, other_accounts, shown_under, with_other_accounts
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
@@ -88,9 +88,7 @@ class TargetFinder:
             return await self.person(requester, patient)
         newest_version = await self._pending_writes.newest(requester, patient, resource_type, resource_id)
         if newest_version is None and not own_resources:
-            raise Refused(
-                "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you can open"
-            )
+            raise not_found_error(resource_type, resource_id)
         return newest_version
 
     async def _patient_of(
@@ -270,8 +268,9 @@ class TargetFinder:
             if name.endswith(".identifier") and name in _BY_NAME and not query_patients:
                 patients += await self.accounts_by_identifier(requester, remove_escapes(value))
         person_accounts = set(query_patients)
-        for account in query_patients if identified_resources else ():
-            person_accounts.update(await other_accounts(self._gate, requester, account))
+        if any(resource.patient not in person_accounts for resource in identified_resources):
+            for account in query_patients:
+                person_accounts.update(await other_accounts(self._gate, requester, account))
         candidates = [
             (resource.patient, resource.id)
             for resource in identified_resources
@@ -328,9 +327,8 @@ class TargetFinder:
             ):
                 matches_by_id[newest_version.entry.id] = newest_version
         matches = list(matches_by_id.values())
-        if (
-            len(allowed_patients) == 1
-        ):  # If each of a person's accounts has a copy, the named account's is meant.
+        # If each of a person's accounts has a copy, the named account's is meant.
+        if len(allowed_patients) == 1:
             accounts = {match.patient for match in matches}
             if len(accounts) > 1 and allowed_patients[0] in accounts:
                 copy_accounts = await other_accounts(self._gate, requester, allowed_patients[0])

@@ -9,6 +9,7 @@ import pytest
 from consilium.client.operations.charts import linking, unlinking
 from consilium.client.operations.network.history import records_of
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.bulk.wards.list_charts import open_readable_charts
 from consilium.gateway.staff.reasons import AccessReasons
 from tests.unit.gateway.review import test_merge_routes
 from tests.unit.gateway.writes.desk import pulse
@@ -123,3 +124,63 @@ async def test_one_stated_reason_serves_the_whole_person(clinic):
     requester = replace(desk.endpoint.askers.one, stated_reason="She phoned about her pulse")
     await reasons.require(requester, bytes.fromhex(clinic.kept))
     assert len(await desk.search(path)) == 1
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+async def test_a_forbidden_id_in_a_readable_chart_looks_unknown(clinic, is_strict):
+    desk, pulse_id = clinic.desk, await record_pulse(clinic, clinic.kept)
+    await clinic.write(clinic.kept, "Condition", test_merge_routes.HIV)
+    (condition,) = await desk.search(f"Condition?patient={clinic.kept}")
+    await join(clinic, "linked")
+    desk.writes.charts.close_all()
+    await clinic.chart_text(clinic.kept)  # The gateway finds the link.
+    await clinic.block(clinic.retired, await clinic.log_in_as_lee(), is_sensitive_only=True)
+    if is_strict:
+        desk.writes.charts._require_reason = AccessReasons(desk.care.north, clinic.database).require
+
+    async def read(path, resource_id):
+        desk.writes.charts.close_all()
+        response, body = await desk.endpoint.ask("GET", path.format(resource_id))
+        return response.status, body.decode().replace(resource_id, "ID")
+
+    for path in (
+        "Condition?_id={}",
+        "Condition/{}",
+        "Condition/{}/_history",
+        "Binary/{}",
+        "Provenance/ledger-{}",
+    ):
+        assert await read(path, condition["id"]) == await read(path, "ab" * 16), path
+    _, body = await read("Observation/{}", pulse_id)
+    assert ("reason_required" if is_strict else "8867-4") in body
+
+
+@pytest.mark.parametrize("relation", ["merged", "linked"])
+async def test_a_patients_application_gets_only_the_account_that_she_authorised(clinic, relation):
+    desk, record_id = clinic.desk, await record_pulse(clinic, clinic.retired)
+    await record_pulse(clinic, clinic.kept, 50)
+    await join(clinic, relation)
+    desk.log_in("launched", "patient/*.rs", clinic.kept)
+    assert len(await desk.search("Observation")) == 2
+    desk.endpoint.askers.one = replace(desk.endpoint.askers.one, is_patient_app=True)
+    for path in ("Observation", f"Observation?_id={record_id}", f"Patient/{clinic.kept}/$everything"):
+        assert record_id not in [resource["id"] for resource in await desk.search(path)], path
+    await desk.endpoint.get(f"Observation/{record_id}", 404)
+    await desk.endpoint.get(f"Observation?patient={clinic.retired}", 403)
+
+
+@pytest.mark.parametrize("relation", ["merged", "linked"])
+async def test_an_export_has_each_record_once_and_only_in_its_own_account(clinic, relation):
+    record_id = await record_pulse(clinic, clinic.retired)
+    await join(clinic, relation)
+    await clinic.chart_text(clinic.kept)
+    accounts = [bytes.fromhex(account) for account in (clinic.kept, clinic.retired)]
+    batches = open_readable_charts(
+        clinic.desk.writes.charts, clinic.gate, clinic.desk.endpoint.askers.one, accounts
+    )
+    ids_by_account = {
+        chart.patient.hex(): [entry.id for entry in chart.of_types(["Observation"])]
+        async for batch in batches
+        for chart in batch
+    }
+    assert ids_by_account == {clinic.kept: [], clinic.retired: [record_id]}

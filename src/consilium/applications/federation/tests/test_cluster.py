@@ -135,7 +135,7 @@ async def test_a_patient_is_treated_in_another_network(visitor, tmp_path):
         # A revocation also closes the chart that the other network's gateway has cached.
         await here.run("consent", "revoke", next(one["consent"] for one in log if one["consent"]), *as_ada)
         await home.wait_level()
-        assert (await lee.get(f"/fhir/AllergyIntolerance/{allergy.id}")).status == 403
+        assert (await lee.get(f"/fhir/AllergyIntolerance/{allergy.id}")).status == 404
         await denial()
         terms = ("federation", "consent", "Lakeside Hospital", "--until", "1d", *as_ada, "--country")
         await here.refused("federation.unknown_institution", *terms, "DE")
