@@ -41,8 +41,8 @@ async def readable_links(gate: Gate, requester: FhirRequester, *charts: OpenChar
     """Return the accounts that are merged with the charts but not among them, and also the linked ones if the requester
     may read links.
     """
-    merged_patients = await gate.merged_patients(requester, [chart.patient for chart in charts])
-    accounts = {account for patient in merged_patients.values() for account in patient.accounts}
+    persons = await gate.persons([chart.patient for chart in charts], requester)
+    accounts = {account for person in persons.values() for account in person.merged}
     if may_read(requester, LINK_TYPE):
         accounts |= {link.other for chart in charts for link in await active_links(requester.session, chart)}
     return sorted(accounts - {chart.patient for chart in charts})

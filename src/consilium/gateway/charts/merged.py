@@ -36,6 +36,14 @@ async def other_accounts(gate: Gate, requester: FhirRequester, account: bytes) -
     return list((await gate.person(account, requester)).accounts[1:])
 
 
+async def having_other_accounts(
+    gate: Gate, requester: FhirRequester, charts: Sequence[OpenChart]
+) -> set[bytes]:
+    """Return the charts' accounts for which `other_accounts` is not empty. One lookup serves all of them."""
+    persons = {} if requester.is_patient_app else await gate.persons([chart.patient for chart in charts])
+    return {account for account, person in persons.items() if len(person.accounts) > 1}
+
+
 async def for_whole_person(gate: Gate, requester: FhirRequester) -> FhirRequester:
     """Extend a clinician's launch to the accounts that the launch patient has now."""
     if requester.patient is None:
@@ -95,7 +103,7 @@ async def as_one_chart(charts: Sequence[OpenChart]) -> OpenChart:
 
 
 async def without_blocked(gate: Gate, requester: FhirRequester, chart: OpenChart) -> OpenChart:
-    """Remove the records that a block in a merged account covers. The ledger knows no merge."""
+    """Remove the records that a block in another account covers. The ledger knows neither merges nor links."""
     if await gate.merged_limit(requester, chart.patient) is None:
         return chart
     older_entries = [entry for versions in chart.older.values() for entry in versions]

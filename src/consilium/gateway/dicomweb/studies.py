@@ -14,7 +14,7 @@ from consilium.formats.dicom import attributes as tags
 from consilium.formats.dicom.layout import batches_of, uid_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.merged import joined, with_other_accounts, without_blocked
+from consilium.gateway.charts.merged import joined, other_accounts, with_other_accounts, without_blocked
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.dicomweb.batches import BatchReader, StoredInstance
@@ -113,11 +113,15 @@ class Studies:
                 charts = self.services.senders.writes.charts
                 open_charts = await opened_anywhere(charts, requester, lambda chart: uid in studies_in(chart))
                 patients = [chart.patient for chart in open_charts if uid in studies_in(chart)]
-        studies = []
-        for patient in await self.services.gate.one_per_patient(patients):
+        studies, searched_accounts = [], set[bytes]()
+        for patient in patients:
+            if patient in searched_accounts:
+                continue
             chart = await self.chart(requester, patient, uid)
             if study := studies_in(chart).get(uid):
                 studies.append(study)
+                if len(patients) > 1:  # Several accounts of one person can have the same study.
+                    searched_accounts.update(await other_accounts(self.services.gate, requester, patient))
             elif chart.is_incomplete:
                 raise chart.incompleteness_error()
         if len(studies) > 1:

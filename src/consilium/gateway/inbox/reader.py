@@ -143,9 +143,8 @@ class NoticeReader:
                 if await self._search_for_links(situation, audiences):
                     await self._database.run(link_search.finish, self._database, patient)
         except (Refused, TimeoutError):
-            if (
-                not has_news
-            ):  # An unreachable old record must not hold back a result. The next check searches again.
+            # An unreachable old record must not hold back a result. The next check searches again.
+            if not has_news:
                 raise
         return await self._load_situation(patient, checks)
 

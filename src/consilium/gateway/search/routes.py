@@ -22,7 +22,7 @@ from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.charts.links import link_warnings
 from consilium.gateway.charts.locating import open_by_resource_ids
-from consilium.gateway.charts.merged import as_one_chart, with_other_accounts
+from consilium.gateway.charts.merged import as_one_chart, having_other_accounts, with_other_accounts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
@@ -216,8 +216,11 @@ class _Searcher:
                 senders.writes if senders else self._charts,
                 _searcher_of(requester, query),
             )
+            joined_accounts = await having_other_accounts(request.app[GATE], requester, charts)
             charts_per_person = [
                 await with_other_accounts(chart_source, request.app[GATE], searcher, chart)
+                if chart.patient in joined_accounts
+                else [chart]
                 for chart in charts
             ]
             charts = [await as_one_chart(person_charts) for person_charts in charts_per_person]

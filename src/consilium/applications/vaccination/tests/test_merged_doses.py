@@ -6,10 +6,11 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
+from consilium.appkit.people import Person
 from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.workflows.registry import DoseRegistry
 
-ACCOUNTS = [b"survivor", b"retired"]
+ACCOUNTS = (b"survivor", b"retired")
 
 
 @pytest.mark.parametrize("certified_account", ACCOUNTS)
@@ -17,7 +18,7 @@ async def test_a_report_reaches_the_certified_dose(certified_account):
     async def find(dose, *, by_order):
         return replace(dose, state="certified" if dose.account == certified_account else "awaiting")
 
-    context = SimpleNamespace(merged_accounts=AsyncMock(return_value=ACCOUNTS))
+    context = SimpleNamespace(person=AsyncMock(return_value=Person(ACCOUNTS, (), ACCOUNTS)))
     registry = SimpleNamespace(context=context, find=find)
     dose = await DoseRegistry.in_stored_account(registry, Dose(b"survivor", None, None))
     assert dose.account == certified_account

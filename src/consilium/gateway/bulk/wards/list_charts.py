@@ -11,7 +11,7 @@ from typing import Final
 
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import LinkedAccounts
-from consilium.gateway.charts.merged import other_accounts, without_blocked
+from consilium.gateway.charts.merged import having_other_accounts, without_blocked
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
@@ -37,9 +37,7 @@ async def open_readable_charts(
     for start in range(0, len(patients_in_scope), OPENED_AT_ONCE):
         batch = await charts.open_many(requester, patients_in_scope[start : start + OPENED_AT_ONCE])
         # The ledger has opened these charts, but it knows no block that reaches them through a merge or a link.
-        joined_accounts = [
-            chart.patient for chart in batch if await other_accounts(gate, requester, chart.patient)
-        ]
+        joined_accounts = await having_other_accounts(gate, requester, batch)
         hidden_accounts = await gate.hidden_patients(requester, joined_accounts) if joined_accounts else set()
         yield [
             await without_blocked(gate, requester, chart) if chart.patient in joined_accounts else chart
