@@ -282,7 +282,7 @@ async def test_results_in_merged_and_linked_accounts_reach_the_follower():
             doctor = await practice.person("Dr Moss", "clinician", licensed=True)
             reason = {"Access-Reason": "New patient"}
             assert (await doctor.put(f"/staff/following/{followed.id}", {}, headers=reason)).status == 200
-            # The gateway learns of a link when somebody opens the chart.
+            # Opening the chart stores the link at once, whereas the search of a followed account runs later.
             assert (
                 await doctor.get(f"/fhir/Patient/{followed.id}/$everything", headers=reason)
             ).status == 200

@@ -130,8 +130,12 @@ class Hospital:
         )
         assert states == [
             *[("active", f"Patient/{self.survivor}")] * 2,
-            ("cancelled", f"Patient/{self.retired}"),
+            ("cancelled", f"Patient/{self.survivor}"),
         ], states
+        # The search shows the earlier order under the survivor, but the order stays in its own account.
+        earlier_order = await self.get("prescriber", f"/fhir/{self.reference}")
+        assert earlier_order["status"] == "cancelled", earlier_order
+        assert earlier_order["subject"]["reference"] == f"Patient/{self.retired}", earlier_order
 
 
 async def play(_run, world, _story):
