@@ -111,7 +111,6 @@ UNSTARTED_JOBS: Final = {
     "consilium/database/leases.py": "It renews one lease, and only on PostgreSQL.",
     "consilium/gateway/app/worker_process.py": "It sends a worker's heartbeat, and the simulator has no workers.",
     "consilium/gateway/connector/sync_loop.py": "It runs in the connector, which needs a hospital's FHIR server.",
-    "consilium/gateway/smart/wiring.py": "Its check of logins needs an identity provider.",
     "consilium/node/services/notifications/service.py": "It needs a push service or a mail server.",
     "consilium/node/witnessing/publisher.py": "It needs witnesses.",
     "consilium/runtime/net/certificate.py": "It reloads a TLS certificate, and the simulator has no TLS.",

@@ -24,7 +24,7 @@ from aiohttp import web
 
 from consilium.appkit.routes import Job
 from consilium.client.rpc import RpcClient
-from consilium.gateway.shared import upkeep
+from consilium.database.jobs import Follower, WorkQueue
 from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger import trie
 from consilium.node.peers.requests import PeerRequests
@@ -196,6 +196,10 @@ class Meter:
 
         return run_round
 
+    def _in_rounds_of_job(self, method: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
+        """Count each call of a queue's or a follower's method as one round of that job."""
+        return lambda job, *args: self._in_rounds(f"job {job.name}", method)(job, *args)
+
     def _jobs(self) -> Iterator[tuple[object, str, object]]:
         """Name the rounds of each periodic job. A job that has its own loop is named after its task.
 
@@ -216,14 +220,15 @@ class Meter:
                 context.run(_cause.set, Cause(name))
             return create_task(loop, coroutine, **options)
 
-        replacements = {
-            id(periodically): named_periodically,
-            id(upkeep.upkeep): partial(named_periodically, **upkeep.upkeep.keywords),
-        }
         for module in list(sys.modules.values()):
-            for name in ("periodically", "upkeep"):
-                if id(value := getattr(module, "__dict__", {}).get(name)) in replacements:
-                    yield module, name, replacements[id(value)]
+            if getattr(module, "__dict__", {}).get("periodically") is periodically:
+                yield module, "periodically", named_periodically
+        for owner, methods in (
+            (WorkQueue, ("_claim_due", "_work_on", "_revisit")),
+            (Follower, ("_handle", "_revisit")),
+        ):
+            for method in methods:
+                yield owner, method, self._in_rounds_of_job(getattr(owner, method))
         yield SimulatedLoop, "create_task", create_named_task
         for method in (IngestionPipeline._sweep, IngestionPipeline._start_patient_tasks):
             yield IngestionPipeline, method.__name__, self._in_rounds(f"job {method.__qualname__}", method)

@@ -82,13 +82,13 @@ def growing_operations(report):
 
 
 def modules_with_unstarted_jobs(report):
-    """Return the modules with a call of `periodically` or `upkeep` that no server has made."""
+    """Return the modules with a call of `periodically` that no server has made."""
     started = {(Path(file).resolve(), line) for file, line in report["started_jobs"]}
     return {
         path.relative_to(PACKAGE.parent).as_posix()
-        for path in files_matching("periodically|upkeep")
+        for path in files_matching("periodically")
         for node in ast.walk(ast.parse(source_of(path)))
         if isinstance(node, ast.Call)
-        and getattr(node.func, "id", "") in ("periodically", "upkeep")
+        and getattr(node.func, "id", "") == "periodically"
         and (path.resolve(), node.lineno) not in started
     }

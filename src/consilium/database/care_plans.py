@@ -100,12 +100,6 @@ def check_at(transaction: DatabaseTransaction, patient: bytes, check_ms: int) ->
     transaction.execute(PATIENTS.update().where(is_patient).values(check_ms=check_ms))
 
 
-def due(database: Database, now_ms: int, limit: int) -> list[FollowUp]:
-    """Return the follow-ups whose check is due, oldest first."""
-    query = PATIENTS.select().where(PATIENTS.c.check_ms <= now_ms).order_by(PATIENTS.c.check_ms)
-    return _follow_ups(database, query.limit(limit))
-
-
 def with_plans(database: Database, offset: int, limit: int) -> list[FollowUp]:
     """Return a page of the patients who have a plan, in a stable order."""
     query = PATIENTS.select().where(PATIENTS.c.has_plan).order_by(PATIENTS.c.patient)

@@ -15,7 +15,6 @@ from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.schema import StoreSchema, patient_column
 
 PATIENTS_PER_STUDY_MAX: Final = 8
-DUE_AT_ONCE_MAX: Final = 64
 KEYS_AT_ONCE_MAX: Final = 500
 
 SCHEMA: Final = StoreSchema("imaging")
@@ -187,14 +186,14 @@ class ImagingStore:
         part_ids = sa.select(WAITING.c.part).where(WAITING.c.patient == self.database.patient_ref(patient))
         return self._parts(PARTS.c.part.in_(part_ids))
 
-    def quiet_parts(self, since_ms: int) -> list[Part]:
+    def quiet_parts(self, since_ms: int, limit: int) -> list[Part]:
         """Return parts that have waiting files, and that have received none since a time."""
         with self.database.read() as transaction:
             if transaction.execute(_ANY_WAITING).first() is None:
                 return []
         last_ms = sa.func.max(WAITING.c.received_ms)
         part_ids = sa.select(WAITING.c.part).group_by(WAITING.c.part).having(last_ms <= since_ms)
-        return self._parts(PARTS.c.part.in_(part_ids.order_by(last_ms.desc()).limit(DUE_AT_ONCE_MAX)))
+        return self._parts(PARTS.c.part.in_(part_ids.order_by(last_ms.desc()).limit(limit)))
 
     def _parts(self, *conditions: sa.ColumnElement[bool]) -> list[Part]:
         with self.database.read() as transaction:

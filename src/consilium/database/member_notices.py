@@ -22,9 +22,7 @@ from consilium.ledger.errors import Refused
 WAITING_PER_MEMBER_MAX: Final = 10_000
 """How many of one member's notices may wait for the gateway."""
 KEPT_MS: Final = 30 * DAY_MS
-"""How long a notice waits for its delivery, or for a gateway that knows its kind."""
-RETRY_MS_MIN: Final = 2_000
-RETRY_MS_MAX: Final = 10 * 60_000
+"""After this time, a notice that is undelivered or that no job has taken becomes a failed item."""
 
 SCHEMA: Final = StoreSchema("member_notices")
 OUTBOX: Final = SCHEMA.table(
@@ -46,12 +44,6 @@ RECEIVED: Final = SCHEMA.table(
     retainable=False,
 )
 _LIMIT: Final = sa.bindparam("most", type_=sa.Integer)
-_DUE: Final = (
-    sa.select(OUTBOX.c.value)
-    .where(OUTBOX.c.due_ms <= sa.bindparam("now_ms"))
-    .order_by(OUTBOX.c.due_ms)
-    .limit(_LIMIT)
-)
 _RECEIVED_OF_KINDS: Final = (
     sa.select(RECEIVED.c.value)
     .where(RECEIVED.c.kind.in_(sa.bindparam("kinds", expanding=True, type_=sa.Text)))
@@ -64,6 +56,7 @@ class Notice(msgspec.Struct, frozen=True):
 
     `subject` is the id of what it is about, and `records` are the ids of the records that the addressee should know.
     Notices can overtake each other, so `event_ms` gives the time of the event if its order matters.
+    Only earlier releases count `attempts` here.
     """
 
     member: bytes
@@ -88,29 +81,20 @@ def is_undelivered(transaction: DatabaseTransaction, notice: Notice) -> bool:
     return _find(transaction, OUTBOX, notice) is not None
 
 
-def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Notice]:
-    """Return the notices whose next attempt is due."""
-    values = transaction.execute(_DUE, {"now_ms": now_ms, "most": limit}).scalars().all()
-    return [transaction.unpack(value, Notice) for value in values]
+def retry_now(transaction: DatabaseTransaction, notice: Notice) -> None:
+    """Make the undelivered notice with the same addressee, kind and subject due."""
+    transaction.execute(OUTBOX.update().where(OUTBOX.c.key == _key(transaction, notice)).values(due_ms=0))
 
 
-def note_attempt(
-    transaction: DatabaseTransaction, notice: Notice, now_ms: int, *, is_delivered: bool
-) -> None:
-    """Delete a delivered or expired notice, or else postpone it. One that has changed in the meantime stays due."""
-    if _find(transaction, OUTBOX, notice) != notice:
-        return
-    if is_delivered or now_ms > notice.queued_ms + KEPT_MS:
+def finish_delivery(transaction: DatabaseTransaction, notice: Notice) -> None:
+    """Delete a delivered notice. One that has changed in the meantime stays due."""
+    if _find(transaction, OUTBOX, notice) == notice:
         transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == _key(transaction, notice)))
-    else:
-        wait_ms = min(RETRY_MS_MIN << min(notice.attempts, 16), RETRY_MS_MAX)
-        _store(transaction, OUTBOX, replace(notice, attempts=notice.attempts + 1), due_ms=now_ms + wait_ms)
 
 
 def receive(transaction: DatabaseTransaction, notice: Notice, now_ms: int) -> None:
     """Store another member's notice for the gateway. Raises Refused `notices.too_many`."""
     member_key = transaction.database.lookup("member_notices.member", notice.member)
-    transaction.execute(RECEIVED.delete().where(RECEIVED.c.until_ms <= now_ms))
     waiting_count = sa.select(sa.func.count()).select_from(RECEIVED).where(RECEIVED.c.member == member_key)
     is_new = _find(transaction, RECEIVED, notice) is None
     if is_new and transaction.execute(waiting_count).scalar_one() >= WAITING_PER_MEMBER_MAX:

@@ -44,12 +44,6 @@ POSITION: Final = SCHEMA.table(
     unowned=Unowned("The row holds a position on the ledger.", until="the database is deleted"),
 )
 _OF_PATIENT: Final = REFERRALS.select().where(REFERRALS.c.patient == sa.bindparam("of"))
-_DUE: Final = (
-    REFERRALS.select()
-    .where(REFERRALS.c.due_ms <= sa.bindparam("now_ms"))
-    .order_by(REFERRALS.c.due_ms)
-    .limit(sa.bindparam("most", type_=sa.Integer))
-)
 
 
 class Need(msgspec.Struct, frozen=True):
@@ -138,9 +132,10 @@ def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[Referra
     return _load(transaction, _OF_PATIENT, of=owner)
 
 
-def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Referral]:
-    """Return the referrals at which the gateway must look now."""
-    return _load(transaction, _DUE, now_ms=now_ms, most=limit)
+def after_id(transaction: DatabaseTransaction, referral_id: bytes, limit: int) -> list[Referral]:
+    """Return some of all referrals, in the order of their ids."""
+    query = REFERRALS.select().where(REFERRALS.c.id > referral_id).order_by(REFERRALS.c.id)
+    return _load(transaction, query.limit(limit))
 
 
 def page(

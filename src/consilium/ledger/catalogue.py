@@ -2338,6 +2338,14 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "This member has received too many notices from the sender, or has not yet handled them.",
             "Wait, because the sender's gateway tries again. If it persists, ask the member to check its gateway.",
         ),
+        "notices.undelivered": _entry(
+            "Another member has not taken a notice for 30 days. The gateway keeps trying.",
+            "Tell the member by other means. If it has left the network, run `consilium jobs discard`.",
+        ),
+        "notices.unhandled": _entry(
+            "No job has taken another member's notice for 30 days.",
+            "Upgrade the gateway, or install the application for this kind. Otherwise ask the member what it meant.",
+        ),
         "notifications.bad_subscription": _entry(
             "The institution cannot use this browser's push subscription.",
             "Use another browser, or ask the operator to add its push service to `push_hosts`.",

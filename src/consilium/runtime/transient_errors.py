@@ -89,6 +89,7 @@ NATURES: Final[dict[str, Nature]] = {
         gateway="bad_request deleted denied drafts_full ended hook_refused key_reused no_format no_permission "
         "not_found not_patched out_of_scope reason_required response_gone stale subscriptions_full "
         "subscriptions_unusable too_costly too_large unauthorised unsupported_media",
+        notices="undelivered unhandled",
         receiving="unknown_patient unusable",
         rpc="answer_too_large invalid_params invalid_request parse_error request_too_large",
         store="corrupt exists missing newer_format older_format sound wrong_chain",

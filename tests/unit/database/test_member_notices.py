@@ -1,10 +1,11 @@
-"""Notices between members survive failed deliveries, merge when they repeat, and are limited for each sender."""
+"""Notices between members merge when they repeat, and are limited for each sender."""
 
 import pytest
 
 from consilium.database import member_notices
-from consilium.database.member_notices import KEPT_MS, RETRY_MS_MIN, Notice
+from consilium.database.member_notices import OUTBOX, Notice
 from consilium.ledger.errors import Refused
+from tests.support.jobs import due_values
 
 NORTH, SOUTH, ADA = b"n" * 16, b"s" * 16, b"a" * 16
 
@@ -20,21 +21,12 @@ def transaction(database):
         yield transaction
 
 
-def test_a_failed_delivery_is_retried_later_until_the_notice_expires(transaction):
-    member_notices.send(transaction, notice(b"1"), 0)
-    member_notices.note_attempt(transaction, *member_notices.due(transaction, 0, 9), 0, is_delivered=False)
-    assert member_notices.due(transaction, RETRY_MS_MIN - 1, 9) == []
-    (retried,) = member_notices.due(transaction, RETRY_MS_MIN, 9)
-    member_notices.note_attempt(transaction, retried, KEPT_MS + 1, is_delivered=False)
-    assert not member_notices.is_undelivered(transaction, notice())
-
-
 def test_a_record_that_is_added_during_a_delivery_is_not_lost(transaction):
     member_notices.send(transaction, notice(b"1"), 0)
-    (in_flight,) = member_notices.due(transaction, 0, 9)
+    (in_flight,) = due_values(transaction, OUTBOX, Notice, 0)
     member_notices.send(transaction, notice(b"2"), 0)
-    member_notices.note_attempt(transaction, in_flight, 0, is_delivered=True)
-    assert member_notices.due(transaction, 0, 9) == [notice(b"1", b"2")]
+    member_notices.finish_delivery(transaction, in_flight)
+    assert due_values(transaction, OUTBOX, Notice, 0) == [notice(b"1", b"2")]
 
 
 def test_a_repeated_or_late_notice_neither_doubles_nor_replaces_a_newer_one(transaction):
@@ -51,4 +43,5 @@ def test_one_member_cannot_fill_the_store_for_the_others(transaction, monkeypatc
     with pytest.raises(Refused, match=r"notices\.too_many"):
         member_notices.receive(transaction, notice(subject=b"q" * 16), 0)
     member_notices.receive(transaction, notice(member=SOUTH), 0)
-    member_notices.receive(transaction, notice(subject=b"q" * 16), KEPT_MS)
+    member_notices.finish(transaction, notice())
+    member_notices.receive(transaction, notice(subject=b"q" * 16), 0)

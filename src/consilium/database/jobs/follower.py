@@ -57,6 +57,7 @@ class Follower(Generic[_Findings]):
         patient_of: Returns the patient whom an event concerns, so that her erasure deletes the event if it is stored.
         order_by: Returns an event's ordering key, or None if the event depends on no other.
         on_applied: Is called after `apply` has committed, for example to wake a queue.
+        prepare: Is awaited whenever the follower resumes, before it loads the bookmark.
         subject: If given, only events about this subject are read.
         starts_now: Whether a new follower skips all earlier events.
         is_discardable: Whether an operator may discard a failed event. Leave it off if events carry restrictions.
@@ -75,6 +76,7 @@ class Follower(Generic[_Findings]):
     patient_of: Callable[[Event], bytes | None]
     order_by: Callable[[Event], bytes | None] = lambda _: None
     on_applied: Callable[[], object] = lambda: None
+    prepare: Callable[[], Awaitable[object]] | None = None
     subject: bytes | None = None
     starts_now: bool = False
     is_discardable: bool = False
@@ -110,6 +112,8 @@ class Follower(Generic[_Findings]):
 
     async def _resume(self) -> tuple[Bookmark, EventCursor]:
         await self.database.query(self.database.prepare, failed_items.SCHEMA)
+        if self.prepare is not None:
+            await self.prepare()
         stored = await self.database.query(self._read, self.load_bookmark)
         bookmark = await Bookmark.resume(self.rpc, stored)
         if stored is None and self.starts_now:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeAlias, TypeVar
@@ -21,6 +21,7 @@ from consilium.database.jobs.attempts import (
     is_outage,
 )
 from consilium.database.jobs.failed_items import JobItem
+from consilium.database.keys import PatientRef
 from consilium.database.schema import PATIENT
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -28,7 +29,9 @@ from consilium.runtime.jobs import JobProgress
 from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 
-ROWS_PER_POLL: Final = 200
+ROWS_PER_QUERY: Final = 200
+ROWS_PER_POLL_MAX: Final = 10_000
+"""How far a poll looks past the due rows that cannot start yet."""
 OUTAGE_PAUSE_S: Final = 1.0
 """After an outage, the queue starts no item for this long. The item moves to the back, so it starves no other."""
 RELEASE_TIMEOUT_S: Final = 2.0
@@ -43,6 +46,7 @@ class _Claim(Generic[_Item]):
     key: _Key
     item: JobItem
     until_ms: int
+    has_failed: bool
     is_retry: bool
     value: _Item | None = None
     error: BaseException | None = None
@@ -62,8 +66,11 @@ class WorkQueue(Generic[_Item]):
             It may run again after a crash, or beside another gateway if the item's rows change in the meantime.
         key: The columns whose equal values make rows one item. The default is the primary key.
         condition: Selects the queue's rows, if the table has others too.
-        items_at_once: The number of items that run at the same time. Failed ones get at most half of these places.
+        items_at_once: The number of items that run at the same time. Failed ones get at most half of these places,
+            unless they have a new row whose due time is 0.
         retry: The delays after an error that may pass.
+        delay_s_max: Limits the delay after any error, for work that must continue soon after a repair.
+        pauses_in_outage: Whether one item's outage pauses the others. Turn it off if items depend on other members.
         is_discardable: Whether an operator may discard a failed item, which deletes its rows.
     """
 
@@ -80,6 +87,8 @@ class WorkQueue(Generic[_Item]):
     poll_interval_s: float = 1.0
     timeout_s: float = ITEM_TIMEOUT_S
     retry: Retry = failed_items.RETRY
+    delay_s_max: float | None = None
+    pauses_in_outage: bool = True
     is_discardable: bool = False
     is_critical: bool = field(default=False, init=False)
 
@@ -94,7 +103,8 @@ class WorkQueue(Generic[_Item]):
             sa.select(due_column, *key_columns)
             .where(self.condition, due_column <= sa.bindparam("now_ms"))
             .order_by(due_column)
-            .limit(ROWS_PER_POLL)
+            .limit(ROWS_PER_QUERY)
+            .offset(sa.bindparam("skipped", type_=sa.Integer))
         )
         self._select_item = self.table.select().where(is_item, due_column.is_not(None)).order_by(due_column)
         self._update_item = self.table.update().where(is_item, due_column.is_not(None))
@@ -145,41 +155,59 @@ class WorkQueue(Generic[_Item]):
             await self._release_claims()
 
     async def _claim_due(self, skipped_keys: Collection[_Key] = ()) -> list[_Claim[_Item]]:
-        now_ms = self.clock_ms()
-        rows = await self.database.query_grouped(self._due_rows, now_ms)
-        if rows:  # A new row may have the due time 0.
-            self._progress.note_waiting(rows[0][0] or self._progress.status.waiting_since_ms or now_ms)
+        now_ms, running = self.clock_ms(), [*self._running.values()]
+        oldest_ms, keys = await self.database.query_grouped(self._due_keys, now_ms, running, skipped_keys)
+        if oldest_ms is not None:  # A new row may have the due time 0.
+            self._progress.note_waiting(oldest_ms or self._progress.status.waiting_since_ms or now_ms)
         else:
             self._progress.note_waiting(None)
             if not self._running:
                 self._progress.note_success()
-        due_keys = dict.fromkeys(tuple(row[1:]) for row in rows)
-        keys = [key for key in due_keys if key not in self._running and key not in skipped_keys]
-        if not keys or len(self._running) >= self.items_at_once:
-            return []
-        claims = await self.database.run(self._claim, keys, [*self._running.values()])
+        claims = await self.database.run(self._claim, keys) if keys else []
         self._running.update((claim.key, claim) for claim in claims)
+        if len(claims) < len(keys):  # Another gateway was faster, and more rows may be due.
+            self.wake()
         return claims
 
-    def _due_rows(self, now_ms: int) -> Sequence[sa.Row[Any]]:
+    def _due_keys(
+        self, now_ms: int, running: Sequence[_Claim[_Item]], skipped_keys: Collection[_Key]
+    ) -> tuple[int | None, dict[_Key, bool]]:
+        """Return the oldest due time, and the keys for the free places, each with whether it is a retry."""
+        free_count = self.items_at_once - len(running)
+        # An item that has failed may wait for a timeout again, so it must leave places for new ones.
+        free_retry_count = max(1, self.items_at_once // 2) - sum(claim.is_retry for claim in running)
+        seen_keys, oldest_ms = {*skipped_keys, *(claim.key for claim in running)}, None
+        keys: dict[_Key, bool] = {}
         with self.database.read() as transaction:
-            return transaction.execute(self._select_due, {"now_ms": now_ms}).all()
-
-    def _claim(self, keys: Sequence[_Key], running: Sequence[_Claim[_Item]]) -> list[_Claim[_Item]]:
-        now_ms, claims = self.clock_ms(), list(running)
-        with self.database.write() as transaction:
-            for key in keys:
-                if len(claims) >= self.items_at_once:
+            for offset in range(0, ROWS_PER_POLL_MAX, ROWS_PER_QUERY):
+                rows = transaction.execute(self._select_due, {"now_ms": now_ms, "skipped": offset}).all()
+                for row in rows:
+                    due_ms, key = row[0], tuple(row[1:])
+                    oldest_ms = due_ms if oldest_ms is None else oldest_ms
+                    if len(keys) >= free_count:
+                        return oldest_ms, keys
+                    if key in seen_keys:
+                        continue
+                    seen_keys.add(key)
+                    is_retry = (
+                        bool(due_ms) and failed_items.find(transaction, self._item_for(key)) is not None
+                    )
+                    if not is_retry or sum(keys.values()) < free_retry_count:
+                        keys[key] = is_retry
+                if len(rows) < ROWS_PER_QUERY:
                     break
+        return oldest_ms, keys
+
+    def _claim(self, keys: Mapping[_Key, bool]) -> list[_Claim[_Item]]:
+        now_ms, claims = self.clock_ms(), []
+        with self.database.write() as transaction:
+            for key, is_retry in keys.items():
                 rows = transaction.execute(self._select_item, _parameters(key)).all()
                 if not rows or getattr(rows[0], self.due_column) > now_ms:
                     continue
-                item = self._item_for(key, rows[0])
-                is_retry = failed_items.find(transaction, item) is not None
-                # An item that has failed may wait for a timeout again, so it must leave places for new ones.
-                if is_retry and sum(claim.is_retry for claim in claims) >= max(1, self.items_at_once // 2):
-                    continue
-                claim = _Claim[_Item](key, item, claim_until_ms(now_ms, self.timeout_s), is_retry)
+                item = self._item_for(key, getattr(rows[0], PATIENT, None))
+                has_failed = failed_items.find(transaction, item) is not None
+                claim = _Claim[_Item](key, item, claim_until_ms(now_ms, self.timeout_s), has_failed, is_retry)
                 transaction.execute(self._update_item, {**_parameters(key), self.due_column: claim.until_ms})
                 try:
                     with transaction.savepoint():
@@ -187,12 +215,12 @@ class WorkQueue(Generic[_Item]):
                 except Exception as error:  # noqa: BLE001 - An unreadable row is stored as a failed item.
                     claim.error = error
                 claims.append(claim)
-        return claims[len(running) :]
+        return claims
 
-    def _item_for(self, key: _Key, row: sa.Row[Any]) -> JobItem:
+    def _item_for(self, key: _Key, patient: PatientRef | None = None) -> JobItem:
         payload = msgspec.msgpack.encode(key)
         item_key = self.database.lookup("jobs.row", payload)
-        return JobItem(self.name, item_key, getattr(row, PATIENT, None), payload, None, self.is_discardable)
+        return JobItem(self.name, item_key, patient, payload, None, self.is_discardable)
 
     async def _work_on(self, claim: _Claim[Any]) -> None:
         error = claim.error or await attempt(self.handle(claim.value), self.timeout_s)
@@ -200,9 +228,9 @@ class WorkQueue(Generic[_Item]):
             self._progress.note_item_failure(error)
         else:
             self._progress.note_success()
-        if is_outage(error):
+        if self.pauses_in_outage and is_outage(error):
             self._resume_s = monotonic_s() + OUTAGE_PAUSE_S
-        if error is not None or claim.is_retry:
+        if error is not None or claim.has_failed:
             await self.database.run(self._store_outcome, claim, error)
         del self._running[claim.key]
         self.wake()
@@ -212,7 +240,10 @@ class WorkQueue(Generic[_Item]):
             if error is None or not transaction.execute(self._select_item, _parameters(claim.key)).first():
                 failed_items.finish(transaction, claim.item)
             else:
-                due_ms = failed_items.record(transaction, claim.item, error, self.clock_ms(), self.retry)
+                now_ms = self.clock_ms()
+                due_ms = failed_items.record(transaction, claim.item, error, now_ms, self.retry)
+                if due_ms is not None and self.delay_s_max is not None:
+                    due_ms = min(due_ms, now_ms + round(self.delay_s_max * 1_000))
                 self._end_claim(transaction, claim, due_ms)
 
     def _end_claim(self, transaction: DatabaseTransaction, claim: _Claim[_Item], due_ms: int | None) -> None:

@@ -35,7 +35,7 @@ from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.routes import AuditLogRoutes
 from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.care_plans import apply_routes, reminders
+from consilium.gateway.care_plans import apply_routes
 from consilium.gateway.care_plans.wiring import CarePlans
 from consilium.gateway.cds.person_charts import PersonCharts
 from consilium.gateway.cds.routes import DecisionSupport
@@ -50,14 +50,14 @@ from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
-from consilium.gateway.dicomweb.routes import POLL_INTERVAL_S as IMAGES_INTERVAL_S, DicomWeb
+from consilium.gateway.dicomweb.routes import DicomWeb
 from consilium.gateway.files.reading import ContentReader
 from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.ihe import cross_reference
-from consilium.gateway.ihe.backfill import DUPLICATES_INTERVAL_S, IndexBackfill
+from consilium.gateway.ihe.backfill import DUPLICATES_INTERVAL_S, JOB as BACKFILL_JOB, IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.inbox.wiring import Inbox
 from consilium.gateway.moves.routes import RecordMoves
@@ -458,7 +458,7 @@ async def serve(
         reporting_job(database, job_runner, process="gateway"),
         *(smart.jobs if smart else ()),
         *subscriptions.jobs(),
-        Periodic("patient_index.backfill", BACKFILL_INTERVAL_S, backfill.run),
+        Periodic(BACKFILL_JOB, BACKFILL_INTERVAL_S, backfill.run),
         Periodic("exports.expiry", SWEEP_INTERVAL_S, exports.sweep),
         Periodic("exports.leases", RENEW_EVERY_S, exports.renew),
         Periodic("stores.expiry", EXPIRY_INTERVAL_S, stores.sweep),
@@ -467,10 +467,10 @@ async def serve(
     if runs_jobs:
         job_runner.add(
             Periodic("audit.retention", EXPIRY_INTERVAL_S, audit_log.sweep),
-            Periodic("filing.releases", filed_entries.POLL_INTERVAL_S, release_filed),
-            Periodic("care_plans.reminders", reminders.POLL_INTERVAL_S, care_plans.reminders.run),
+            Periodic(filed_entries.JOB, filed_entries.POLL_INTERVAL_S, release_filed),
+            *care_plans.jobs,
             Periodic("patient_index.duplicates", DUPLICATES_INTERVAL_S, backfill.find_duplicates),
-            Periodic("images.recording", IMAGES_INTERVAL_S, dicomweb.record_waiting),
+            dicomweb.recording_job(),
             *referrals.jobs(),
             *(inbox.jobs() if inbox else ()),
             *applications.jobs(context.url),

@@ -21,6 +21,7 @@ from consilium.formats.decision_support import ChartRecord
 from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE
+from consilium.gateway.care_plans import reminder_key
 from consilium.gateway.care_plans.charts import PatientPlans, Plan, PlanCharts
 from consilium.gateway.care_plans.library import Library
 from consilium.gateway.cds import messages
@@ -149,6 +150,8 @@ class ProgressRoutes:
         patient_plans = await self._open(requester, patient)
         if choice.screening and not patient_plans.chart.chart.rules.schedule:
             raise Refused("gateway.bad_request", "no schedule is loaded: see `consilium terminology load`")
+        if choice.screening and not await reminder_key.has_sender(self._services.session, self._database):
+            raise Refused("gateway.bad_request", reminder_key.NO_SENDER)
         now_ms = self._services.session.clock_ms
         await self._database.run(
             care_plans.change, self._database, patient, now_ms, has_screening=choice.screening

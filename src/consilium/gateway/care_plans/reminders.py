@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from datetime import date
+from functools import partial
 from typing import Final
 
-import structlog
 from msgspec.structs import replace
 
 from consilium.appkit import filing
@@ -23,19 +23,19 @@ from consilium.contracts.people import representation
 from consilium.contracts.records import records
 from consilium.database import care_plans
 from consilium.database.care_plans import FollowUp
+from consilium.database.jobs import WorkQueue
 from consilium.formats.care_plans import progress
 from consilium.formats.decision_support.checks import MISSING_RECORDS
 from consilium.gateway.applications.context import Services
-from consilium.gateway.care_plans import screening
+from consilium.gateway.care_plans import reminder_key, screening
 from consilium.gateway.care_plans.charts import PatientPlans, Plan, PlanCharts
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
+from consilium.runtime.jobs import JobProgress
+from consilium.runtime.retry import Retry
 
 POLL_INTERVAL_S: Final = 10.0
-LOCK_WAIT_S: Final = 10.0
-"""How long a run waits for the previous one's lock, which PostgreSQL releases only after that run has returned."""
-PATIENTS_PER_RUN_MAX: Final = 16
 LEAD_DAYS: Final = 7
 """The first reminder comes this long before the due date. The second comes when the grace period has ended."""
 CHECK_INTERVAL_DAYS_MAX: Final = 30
@@ -44,15 +44,14 @@ RECORDING_WAIT_MS: Final = 7 * DAY_MS
 """How long a check waits for a plan that the gateway has accepted, and that is not on the ledger yet."""
 RETRY_MIN_MS: Final = 5_000
 RETRY_MAX_MS: Final = 6 * 3_600_000
-WRONG_KEY: Final = "readings.not_employed"
-"""The node's answer to a gateway that reads as the institution with another key than the node's own."""
-WRONG_KEY_PAUSE_MS: Final = 3_600_000
-
-_log = structlog.get_logger("gateway")
+KEY_CHECK_INTERVAL_S: Final = 60.0
 
 
 class Reminders:
     """The background job that sends reminders. The constructor blocks."""
+
+    name: Final = reminder_key.REMINDERS_JOB
+    is_critical: Final = False
 
     def __init__(self, services: Services, cache: OpenCharts) -> None:
         services.database.prepare(care_plans.SCHEMA)
@@ -61,32 +60,23 @@ class Reminders:
         self._gate = services.gate
         self._charts = PlanCharts(services, cache, (*progress.RESOURCE_TYPES, "Condition"))
         self._requester = FhirRequester(services.session, is_service=True, permitted_only=True)
-        self._paused_until_ms = 0
-
-    async def run(self) -> None:
-        """Check the patients whose time has come. Only one of an institution's gateways does so at a time."""
-        if self._session.clock_ms < self._paused_until_ms or not await self._due():
-            return
-        try:
-            async with self._database.exclusive("care-plan-reminders", LOCK_WAIT_S):
-                for follow_up in await self._due():
-                    await self._check_and_reschedule(follow_up)
-        except Refused as refusal:
-            if refusal.code == WRONG_KEY:
-                self._paused_until_ms = self._session.clock_ms + WRONG_KEY_PAUSE_MS
-                _log.error(
-                    "gateway.reminders_need_node_key",
-                    code=refusal.code,
-                    detail="This gateway cannot send care plan reminders, because its key for recording is not the "
-                    "node's. Start or restart a gateway in the node's folder, which will send them.",
-                )
-            elif refusal.code != "database.locked":
-                raise
-
-    async def _due(self) -> list[FollowUp]:
-        return await self._database.query(
-            care_plans.due, self._database, self._session.clock_ms, PATIENTS_PER_RUN_MAX
+        self.queue = WorkQueue[FollowUp](
+            name=self.name,
+            database=services.database,
+            clock_ms=lambda: services.session.clock_ms,
+            table=care_plans.PATIENTS,
+            due_column="check_ms",
+            read=lambda transaction, rows: transaction.unpack(rows[0].value, FollowUp),
+            handle=self._check_and_reschedule,
+            poll_interval_s=POLL_INTERVAL_S,
+            retry=Retry(first_s=RETRY_MIN_MS / 1_000, max_s=RETRY_MAX_MS / 1_000),
         )
+
+    async def run(self, progress: JobProgress) -> None:
+        """Check the patients whose time has come, until cancelled. A gateway without the node's key only waits."""
+        has_key = partial(reminder_key.has_node_key, self._session)
+        await Retry(first_s=KEY_CHECK_INTERVAL_S).poll(has_key, bool)
+        await self.queue.run(progress)
 
     async def _check_and_reschedule(self, follow_up: FollowUp) -> None:
         result: FollowUp | None = follow_up
@@ -97,15 +87,10 @@ class Reminders:
             elif not await self._is_recording(follow_up):
                 result, delay_days = await self._check(follow_up)
                 delay_ms = delay_days * DAY_MS
-        except (Refused, TimeoutError) as error:
-            code = getattr(error, "code", "rpc.timeout")
-            if code == WRONG_KEY:
-                raise  # The patient stays due, so that a gateway with the node's key sends the reminder on time.
-            _log.warning("gateway.reminder_postponed", code=code)
-            delay_ms = CHECK_INTERVAL_DAYS_MAX * DAY_MS if code == "gateway.denied" else delay_ms
-        except Exception as error:  # noqa: BLE001 - One chart must not stop the gateway or the other reminders.
-            _log.error("gateway.reminder_failed", error=type(error).__name__)
-            delay_ms = RETRY_MAX_MS
+        except Refused as refusal:
+            if refusal.code != "gateway.denied":
+                raise
+            delay_ms = CHECK_INTERVAL_DAYS_MAX * DAY_MS  # The patient's decision is no failure.
         check_ms = self._session.clock_ms + delay_ms
         await self._database.run(care_plans.reschedule, self._database, follow_up, result, check_ms)
 

@@ -144,21 +144,25 @@ class StudyRecorder:
         token = f"{UID_SYSTEM}|urn:oid:{study_uid}"
         return await self._database.query(was_misfiled, self._write_store, patient, "ImagingStudy", [token])
 
+    async def record_waiting(self, waiting_part: Part) -> None:
+        """Record a study's waiting files. If that fails, keep them and raise Refused."""
+        async with self._locked(waiting_part.patient, waiting_part.study_uid):
+            for part in await self._current_parts(waiting_part.patient, waiting_part.study_uid):
+                await self._record_waiting(part, part)
+        self._failed_flushes.pop(waiting_part.id, None)
+
     async def flush(self, waiting_part: Part) -> bool:
-        """Record a study's waiting files. If that fails, log the reason, keep them, and return False."""
+        """Record a study's waiting files before a read. If that fails, log the reason and return False."""
         failure_count, next_attempt_s = self._failed_flushes.get(waiting_part.id, (0, 0.0))
         if monotonic_s() < next_attempt_s:
             return False
         try:
-            async with self._locked(waiting_part.patient, waiting_part.study_uid):
-                for part in await self._current_parts(waiting_part.patient, waiting_part.study_uid):
-                    await self._record_waiting(part, part)
+            await self.record_waiting(waiting_part)
         except Refused as refusal:
             _log.warning("gateway.images_waiting", code=refusal.code)
             next_attempt_s = monotonic_s() + FLUSH_BACKOFF.delay_s(failure_count + 1)
             self._failed_flushes[waiting_part.id] = (failure_count + 1, next_attempt_s)
             return False
-        self._failed_flushes.pop(waiting_part.id, None)
         return True
 
     @asynccontextmanager

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import hdrs, web
 
 from consilium.appkit.policy.operations import OperationClass
-from consilium.database.imaging import ImagingStore
+from consilium.database.imaging import ImagingStore, Part
+from consilium.database.jobs import ItemId
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.polling import REQUEST_KEY
@@ -21,12 +22,17 @@ from consilium.gateway.rest.dicomweb_paths import DICOMWEB_PATHS
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.rest.responses import PRIVATE
 from consilium.gateway.rest.route_options import RouteOptions
+from consilium.gateway.shared.listed_work import ListedWork
 from consilium.gateway.smart.wiring import Smart
+from consilium.ledger.errors import Refused
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.retry import Retry
 
 if TYPE_CHECKING:
     from consilium.gateway.dicomweb.wiring import Handlers
 
 POLL_INTERVAL_S: Final = 2.0
+RECORDING_RETRY: Final = Retry(first_s=5.0, max_s=3_600.0)
 QUIET_MS: Final = 5_000
 """A study's waiting files are recorded once none has arrived for this long."""
 STORE_TIMEOUT_S: Final = 900.0
@@ -56,12 +62,25 @@ class DicomWeb:
         for name, (interaction, paths) in DICOMWEB_PATHS.items():
             self._add_routes(name, interaction, paths)
 
-    async def record_waiting(self) -> None:
-        """Record the waiting files of the studies whose sender has paused."""
-        since_ms = self._services.session.clock_ms - QUIET_MS
-        for part in await self._services.database.query(self._store.quiet_parts, since_ms):
-            if handlers := await self._loaded():
-                await handlers.studies.recorder.flush(part)
+    def recording_job(self) -> Periodic:
+        """Return the job that records the waiting files of the studies whose sender has paused."""
+        session = self._services.session
+        studies = ListedWork[Part](
+            name="images.recording",
+            database=self._services.database,
+            clock_ms=lambda: session.clock_ms,
+            select=lambda _, limit: self._store.quiet_parts(session.clock_ms - QUIET_MS, limit),
+            handle=self._record_waiting,
+            identify=lambda part: ItemId(part.id, part.patient),
+            timeout_s=STORE_TIMEOUT_S,
+            retry=RECORDING_RETRY,
+        )
+        return Periodic(studies.name, POLL_INTERVAL_S, studies.run)
+
+    async def _record_waiting(self, part: Part) -> None:
+        if (handlers := await self._loaded()) is None:
+            raise Refused("dicom.not_installed")
+        await handlers.studies.recorder.record_waiting(part)
 
     async def sweep(self) -> None:
         """Discard the decrypted images whose decision has ended."""

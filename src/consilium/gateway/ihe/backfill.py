@@ -6,6 +6,7 @@ backup's index. A second pass finds the deaths and the current care in the recor
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import structlog
@@ -14,6 +15,7 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.session import Session
 from consilium.database import recorded_deaths
+from consilium.database.jobs import ItemId, for_each
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.matching import duplicates, patient_index, recorded_care
 from consilium.ingest.matching.fingerprints import parse
@@ -22,6 +24,7 @@ from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
+JOB: Final = "patient_index.backfill"
 ACCOUNTS_PER_QUERY: Final = 100
 DUPLICATES_INTERVAL_S: Final = 5.0
 
@@ -38,6 +41,9 @@ class IndexBackfill:
         self._last_patient_ref = b""
         self._is_done = False
         self._last_checked_ref: bytes | None = b""
+        self._unfinished: dict[bytes, Callable[[bytes], Awaitable[None]]] = {}
+        """The accounts that the pass has reached and not finished, each with its step."""
+        self._may_have_failures = True
 
     async def run(self) -> None:
         """Continue the pass until it is complete. Raises Refused during an outage, and the next call resumes."""
@@ -45,18 +51,38 @@ class IndexBackfill:
             accounts = await self._database.query(
                 self._journal.unindexed, self._last_patient_ref, ACCOUNTS_PER_QUERY
             )
-            for account in accounts:
-                await self._index(account)
-                self._last_patient_ref = self._database.patient_ref(account)
+            await self._handle(accounts, self._index)
+            self._last_patient_ref = max([self._last_patient_ref, *map(self._database.patient_ref, accounts)])
             self._is_done = not accounts
         while self._last_checked_ref is not None:
             accounts = await self._database.query(
                 self._journal.without_vital_status, self._last_checked_ref, ACCOUNTS_PER_QUERY
             )
-            for account in accounts:
-                if patient_records := await self._readable_patient_records(account):
-                    await self._note_care_and_deaths(account, patient_records)
+            await self._handle(accounts, self._check_vital_status)
             self._last_checked_ref = max(map(self._database.patient_ref, accounts), default=None)
+        if self._may_have_failures:
+            await self._finish(list(self._unfinished), is_complete=True)
+            self._may_have_failures = bool(self._unfinished)
+
+    async def _handle(self, accounts: Sequence[bytes], step: Callable[[bytes], Awaitable[None]]) -> None:
+        for account in accounts:
+            self._unfinished.setdefault(account, step)
+        await self._finish(accounts, is_complete=False)
+
+    async def _finish(self, accounts: Sequence[bytes], *, is_complete: bool) -> None:
+        async def run_step(account: bytes) -> None:
+            await self._unfinished[account](account)
+            del self._unfinished[account]
+
+        await for_each(
+            self._database,
+            JOB,
+            accounts,
+            run_step,
+            identify=lambda account: ItemId(account, account),
+            clock_ms=lambda: self._institution.clock_ms,
+            is_complete=is_complete,
+        )
 
     async def find_duplicates(self) -> None:
         """Compare the newly indexed patients with the others, a few at a time."""
@@ -64,14 +90,18 @@ class IndexBackfill:
             pass
 
     async def is_complete(self) -> bool:
-        """Return whether the pass has no account left to index."""
+        """Return whether the pass has no account left to index, except for the failed items."""
         return self._is_done or not await self._database.query(
             self._journal.unindexed, self._last_patient_ref, 1
         )
 
     async def _index(self, account: bytes) -> None:
-        if patient_records := await self._readable_patient_records(account):
+        if patient_records := await self._patient_records(account):
             await self._database.run(patient_index.add_recorded, self._database, account, patient_records)
+            await self._note_care_and_deaths(account, patient_records)
+
+    async def _check_vital_status(self, account: bytes) -> None:
+        if patient_records := await self._patient_records(account):
             await self._note_care_and_deaths(account, patient_records)
 
     async def _note_care_and_deaths(self, account: bytes, patient_records: dict[bytes, bytes]) -> None:
@@ -91,15 +121,6 @@ class IndexBackfill:
             is_admitted = transaction.without_erased(recorded_deaths.PATIENTS, [account])
             if is_admitted and recorded_deaths.records_of(transaction, account) is None:
                 recorded_deaths.put(transaction, account, record_ids)
-
-    async def _readable_patient_records(self, account: bytes) -> dict[bytes, bytes]:
-        try:
-            return await self._patient_records(account)
-        except Refused as refusal:
-            if is_transient_error(refusal):
-                raise
-            _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
-            return {}
 
     async def _patient_records(self, account: bytes) -> dict[bytes, bytes]:
         """Return the content of the institution's newest Patient record by its id, and then that of any others that

@@ -10,12 +10,11 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.client.events import Bookmark
-from consilium.client.rpc import Cursor, EventAt
+from consilium.client.rpc import EventAt
 from consilium.client.session import Session
 from consilium.database import Database, DatabaseTransaction, care_plans, following, inbox
+from consilium.database.jobs import Follower
 from consilium.gateway.gate.gate import Gate
-from consilium.gateway.shared import bookmarked_events
 from consilium.gateway.subscriptions import topics
 
 _TABLES: Final = (following.FOLLOWERS, care_plans.PATIENTS, inbox.ITEMS, inbox.CHECKS)
@@ -24,7 +23,7 @@ _HAS_ROW: Final = sa.select(sa.or_(*(sa.exists().where(table.c.patient == _PATIE
 
 
 class Collector:
-    """Follows the ledger. `on_queued` is called after each new check."""
+    """Declares the `job` that follows the ledger. `on_queued` is called after each new check."""
 
     def __init__(
         self, institution: Session, database: Database, gate: Gate, on_queued: Callable[[], None]
@@ -32,35 +31,20 @@ class Collector:
         self._institution = institution
         self._database = database
         self._gate = gate
-        self._on_queued = on_queued
-
-    async def follow(self) -> None:
-        """Queue checks until cancelled. Raises Refused during an outage, and the next call resumes."""
-        rpc, stored = self._institution.rpc, await self._database.query(self._stored)
-        bookmark = await bookmarked_events.resume(rpc, topics.RECORD_KINDS, stored)
-        if str(bookmark) != stored:
-            await self._database.run(self.queue, bookmark, None)
-
-        async def save(entry: EventAt, check: inbox.Check | None) -> None:
-            await self._database.run(self.queue, bookmark.at(entry.cursor), check)
-            self._on_queued()
-
-        await bookmarked_events.collect(rpc, topics.RECORD_KINDS, bookmark, self._check_for, save)
-
-    def queue(self, bookmark: Bookmark, check: inbox.Check | None) -> None:
-        """Store a position with its event's check, unless another gateway has passed it. This blocks."""
-        with self._database.write() as transaction:
-            if (stored := inbox.bookmark(transaction)) is not None:
-                position, _, generation = stored.partition("@")
-                if (int(generation or 0), Cursor.parse(position)) >= (bookmark.generation, bookmark.position):
-                    return
-            inbox.put_setting(transaction, "bookmark", str(bookmark))
-            if check is not None:
-                inbox.queue_check(transaction, check)
-
-    def _stored(self) -> str | None:
-        with self._database.read() as transaction:
-            return inbox.bookmark(transaction)
+        self.job = Follower[inbox.Check](
+            name="inbox.events",
+            database=database,
+            rpc=institution.rpc,
+            clock_ms=lambda: institution.clock_ms,
+            kinds=topics.RECORD_KINDS,
+            load_bookmark=inbox.bookmark,
+            save_bookmark=lambda transaction, text: inbox.put_setting(transaction, "bookmark", text),
+            find=self._check_for,
+            apply=inbox.queue_check,
+            patient_of=topics.patient_of,
+            on_applied=on_queued,
+            starts_now=True,
+        )
 
     async def _check_for(self, entry: EventAt) -> inbox.Check | None:
         if (concern := topics.concerns(entry.event)) is None:

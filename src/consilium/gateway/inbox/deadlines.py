@@ -10,10 +10,14 @@ from msgspec.structs import replace
 
 from consilium.database import Database, DatabaseTransaction, inbox
 from consilium.database.inbox import ALL_CLINICIANS, ITEMS, Item
+from consilium.database.jobs import ItemId
 from consilium.gateway.inbox import receipts
 from consilium.gateway.inbox.roster import Roster
+from consilium.gateway.shared.listed_work import ListedWork
+from consilium.runtime.jobs import Periodic
 
 BATCH_ITEMS: Final = 200
+DEADLINES_INTERVAL_S: Final = 5.0
 ORDERER_ESCALATIONS: Final = 3
 """The writer of a critical result waits while the orderer's clinician, team and other clinicians each have a turn."""
 
@@ -32,19 +36,22 @@ class Deadlines:
         self._roster = roster
         self._clock_ms = clock_ms
         self._escalation_ms = escalation_ms
+        due_items = ListedWork[Item](
+            name="inbox.deadlines",
+            database=database,
+            clock_ms=clock_ms,
+            select=self._due,
+            handle=lambda item: database.run(self._advance, item),
+            identify=lambda item: ItemId(item.patient + item.name.encode(), item.patient),
+        )
+        self.job = Periodic(due_items.name, DEADLINES_INTERVAL_S, due_items.run)
+        """Handles every item whose time has come."""
 
-    async def run(self) -> None:
-        """Handle every item whose time has come."""
-        while items := await self._database.query(self._due):
-            for item in items:
-                await self._database.run(self._advance, item)
-
-    def _due(self) -> list[Item]:
+    def _due(self, transaction: DatabaseTransaction, limit: int) -> list[Item]:
         now_ms = self._clock_ms()
         # The row of an open item has the time from which its escalation counts.
         is_due = sa.or_(ITEMS.c.state != "open", ITEMS.c.due_ms <= now_ms - self._escalation_ms)
-        with self._database.read() as transaction:
-            return inbox.select(transaction, ITEMS.c.due_ms <= now_ms, is_due, limit=BATCH_ITEMS)
+        return inbox.select(transaction, ITEMS.c.due_ms <= now_ms, is_due, limit=limit)
 
     def _advance(self, item: Item) -> None:
         now_ms = self._clock_ms()

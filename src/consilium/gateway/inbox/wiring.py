@@ -20,10 +20,8 @@ from consilium.gateway.inbox.routes import Feeds, InboxRoutes
 from consilium.gateway.inbox.team_routes import TeamRoutes
 from consilium.gateway.inbox.visibility import Visibility
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.subscriptions.event_collector import RECONNECT_DELAY_S
-from consilium.runtime.jobs import BackgroundJob, Periodic, Service
+from consilium.runtime.jobs import BackgroundJob, Periodic
 
-DEADLINES_INTERVAL_S: Final = 5.0
 ROSTER_INTERVAL_S: Final = 30.0
 
 
@@ -57,7 +55,7 @@ class Inbox:
             escalation_ms,
         )
         self._checker = Checker(database, notice_reader, lambda: session.clock_ms)
-        self._collector = Collector(session, database, services.gate, self._checker.wake)
+        self._collector = Collector(session, database, services.gate, self._checker.job.wake)
         visibility = Visibility(session, services.gate, reader)
         self.routes = [
             *InboxRoutes(services, smart.at_portal, visibility, staff, feeds).routes(),
@@ -67,8 +65,8 @@ class Inbox:
     def jobs(self) -> list[BackgroundJob]:
         """Return the jobs that turn new records into items, and that watch their deadlines."""
         return [
-            Periodic("inbox.events", RECONNECT_DELAY_S, self._collector.follow, wait_first=False),
-            Service("inbox.checks", self._checker.run),
-            Periodic("inbox.deadlines", DEADLINES_INTERVAL_S, self._deadlines.run),
+            self._collector.job,
+            self._checker.job,
+            self._deadlines.job,
             Periodic("inbox.absences", ROSTER_INTERVAL_S, self._deadlines.pass_on),
         ]

@@ -1,14 +1,13 @@
 """Find the referrals in the records that the institution writes by any route, and in other members' notices.
 
 The ledger's events drive it, so a crash loses nothing, and a restored database catches up from its older position.
-Handling an event twice has no further effect, so every gateway does it.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
 from msgspec.structs import replace
@@ -21,7 +20,9 @@ from consilium.contracts.access import consent, death, delegation, lost_keys, tr
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
-from consilium.database import member_notices, referrals
+from consilium.database import DatabaseTransaction, member_notices, referrals
+from consilium.database.jobs import Follower, ItemId
+from consilium.database.member_notices import Notice
 from consilium.database.referrals import NOTICE_KINDS, Referral, Role
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import (
@@ -42,17 +43,20 @@ from consilium.gateway.referrals.own_records import (
     read_own,
     versions_of,
 )
-from consilium.gateway.shared import bookmarked_events
+from consilium.gateway.shared.listed_work import ListedWork
 from consilium.ingest.matching.following_events import is_historical
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.execution import EVENT_BYTES_MAX, Event
+from consilium.runtime.jobs import Periodic
 from consilium.runtime.transient_errors import is_node_error
 
 UNKNOWN_RECORDS_MAX: Final = 256
 """A larger bundle that the import journal does not know is a bulk load, and its records are not decrypted."""
-BATCH_NOTICES: Final = 100
+POLL_INTERVAL_S: Final = 1.0
+"""The node stores other members' notices, so the gateway has to look for them."""
+REFERRALS_PER_QUERY: Final = 200
 _ACCESS_KINDS: Final = (
     consent.GRANTED.name,
     consent.REVOKED.name,  # A block is a consent that denies.
@@ -63,7 +67,7 @@ _ACCESS_KINDS: Final = (
     death.REVERSED.name,
     identity.STATUS_CHANGED.name,
 )
-"""The events that can give access to the patient who is their first subject, or give it back."""
+"""The events that can give access, or give it back. Their first subject is the patient, or a reinstated member."""
 _KINDS: Final = (records.COMPLETED.name, corrections.CORRECTED.name, *_ACCESS_KINDS)
 _REQUEST: Final = re.compile(r"ServiceRequest/([0-9a-f]{32})")
 
@@ -71,8 +75,13 @@ _log = structlog.get_logger("gateway")
 _Finding = tuple[Referral, tuple[bytes, ...]]
 
 
+class _Findings(NamedTuple):
+    referrals: Sequence[_Finding]
+    has_new_access: bool
+
+
 class Collector:
-    """Adds records to referrals. `on_change` is called when a referral needs a new look."""
+    """Declares the jobs that add records to referrals. `on_change` is called when a referral needs a new look."""
 
     def __init__(
         self, institution: Session, journal: IntakeJournal, gate: Gate, on_change: Callable[[], None]
@@ -82,49 +91,54 @@ class Collector:
         self._database = journal.database
         self._gate = gate
         self._on_change = on_change
+        self.events_job = Follower[_Findings](
+            name="referrals.events",
+            database=self._database,
+            rpc=institution.rpc,
+            clock_ms=lambda: institution.clock_ms,
+            kinds=_KINDS,
+            load_bookmark=referrals.bookmark,
+            save_bookmark=referrals.put_bookmark,
+            find=self._find,
+            apply=_store,
+            patient_of=lambda event: event.subjects[0],
+            order_by=lambda event: event.subjects[0],
+            on_applied=on_change,
+            starts_now=True,
+        )
+        notices = ListedWork[Notice](
+            name="referrals.notices",
+            database=self._database,
+            clock_ms=lambda: institution.clock_ms,
+            select=lambda transaction, limit: member_notices.received(
+                transaction, tuple(NOTICE_KINDS.values()), limit
+            ),
+            handle=self._take_notice,
+            identify=lambda notice: ItemId(
+                notice.member + notice.patient + notice.subject + notice.kind.encode(), notice.patient
+            ),
+        )
+        self.notices_job = Periodic(notices.name, POLL_INTERVAL_S, notices.run, wait_first=False)
 
-    async def follow(self) -> None:
-        """Handle the ledger's events until cancelled. Raises Refused during an outage, and the next call resumes."""
-        rpc, stored = self._institution.rpc, await self._database.query(self._bookmark)
-        bookmark = await bookmarked_events.resume(rpc, _KINDS, stored)
-        if stored is None:
-            await self._database.run(self._store, [], str(bookmark), False)
-
-        async def save(entry: EventAt, findings: list[_Finding]) -> None:
-            position, has_new_access = str(bookmark.at(entry.cursor)), entry.event.kind in _ACCESS_KINDS
-            await self._database.run(self._store, findings, position, has_new_access)
-            self._on_change()
-
-        await bookmarked_events.collect(rpc, _KINDS, bookmark, self._findings_in, save)
-
-    async def take_notices(self) -> None:
-        """Add the records that other members' notices name. Whether they belong is checked when they are read."""
-        kinds = tuple(NOTICE_KINDS.values())
-
-        def has_notices() -> bool:
-            with self._database.read() as transaction:
-                return bool(member_notices.received(transaction, kinds, 1))
+    async def _take_notice(self, notice: Notice) -> None:
+        """Add the records that another member's notice names. Whether they belong is checked when they are read."""
 
         def take() -> None:
             with self._database.write() as transaction:
-                for notice in member_notices.received(transaction, kinds, BATCH_NOTICES):
-                    role: Role = "recipient" if notice.kind == NOTICE_KINDS["sender"] else "sender"
-                    referral = self._new(notice.patient, notice.subject, role, notice.member)
-                    referral = referrals.current(transaction, referral) or referral
-                    is_whole = len(notice.records) < NOTICE_RECORDS_MAX
-                    is_behind = is_whole and not set(referral.shared) <= set(notice.records)
-                    referrals.wake(transaction, replace(referral, is_peer_behind=is_behind), notice.records)
-                    member_notices.finish(transaction, notice)
+                if not member_notices.finish_unchanged(transaction, notice):
+                    return
+                role: Role = "recipient" if notice.kind == NOTICE_KINDS["sender"] else "sender"
+                referral = self._new(notice.patient, notice.subject, role, notice.member)
+                referral = referrals.current(transaction, referral) or referral
+                is_whole = len(notice.records) < NOTICE_RECORDS_MAX
+                is_behind = is_whole and not set(referral.shared) <= set(notice.records)
+                referrals.wake(transaction, replace(referral, is_peer_behind=is_behind), notice.records)
 
-        while await self._database.query(has_notices):
-            await self._database.run(take)
+        await self._database.run(take)
+        self._on_change()
 
     def _new(self, patient: bytes, request_id: bytes, role: Role, peer: bytes) -> Referral:
         return Referral(patient, request_id, role, peer, changed_ms=self._institution.clock_ms)
-
-    def _bookmark(self) -> str | None:
-        with self._database.read() as transaction:
-            return referrals.bookmark(transaction)
 
     def _known(self, accounts: Sequence[bytes]) -> list[Referral]:
         with self._database.read() as transaction:
@@ -132,13 +146,40 @@ class Collector:
                 referral for account in accounts for referral in referrals.of_patient(transaction, account)
             ]
 
-    def _store(self, findings: Sequence[_Finding], position: str, has_new_access: bool) -> None:
-        with self._database.write() as transaction:
-            for found, record_ids in findings:
-                referral = referrals.current(transaction, found) or replace(found, versions=())
-                referral = replace(referral, withheld=()) if has_new_access else referral
-                referrals.wake(transaction, referral, record_ids)
-            referrals.put_bookmark(transaction, position)
+    async def _find(self, entry: EventAt) -> _Findings | None:
+        if await self._is_member_reinstated(entry.event):
+            findings = await self._unsettled_with(entry.event.subjects[0])
+        else:
+            findings = await self._findings_in(entry)
+        return _Findings(findings, entry.event.kind in _ACCESS_KINDS) if findings else None
+
+    async def _is_member_reinstated(self, event: Event) -> bool:
+        if event.kind != identity.STATUS_CHANGED.name:
+            return False
+        subject = await self._institution.state(identity.IDENTITIES, event.subjects[0])
+        return subject is not None and (subject.kind, subject.status) == (identity.INSTITUTION, "active")
+
+    async def _unsettled_with(self, member: bytes) -> list[_Finding]:
+        """Return the referrals that a party's suspension may have held up. No index names the other party."""
+
+        def read_page(after_id: bytes) -> tuple[list[Referral], bytes]:
+            with self._database.read() as transaction:
+                page = referrals.after_id(transaction, after_id, REFERRALS_PER_QUERY)
+                unsettled = [
+                    referral
+                    for referral in page
+                    if member in (self._institution.identity, referral.peer)
+                    and (
+                        _is_unsettled(referral) or member_notices.is_undelivered(transaction, referral.notice)
+                    )
+                ]
+                return unsettled, referrals.id_of(transaction, page[-1]) if page else b""
+
+        found, last_id = await self._database.query(read_page, b"")
+        while last_id:
+            unsettled, last_id = await self._database.query(read_page, last_id)
+            found += unsettled
+        return [(referral, ()) for referral in found]
 
     async def _findings_in(self, entry: EventAt) -> list[_Finding]:
         """Return the referrals that an event concerns, each with its new records."""
@@ -270,6 +311,20 @@ class Collector:
             )
             if first.author != self._institution.identity
         ]
+
+
+def _store(transaction: DatabaseTransaction, findings: _Findings) -> None:
+    for found, record_ids in findings.referrals:
+        referral = referrals.current(transaction, found) or replace(found, versions=())
+        if findings.has_new_access:
+            referral = replace(referral, withheld=())
+            member_notices.retry_now(transaction, referral.notice)
+        referrals.wake(transaction, referral, record_ids)
+
+
+def _is_unsettled(referral: Referral) -> bool:
+    is_open = referral.progress is None or referral.progress.state in OPEN_STATES
+    return is_open or bool(referral.needs or referral.withheld) or referral.has_unread_records
 
 
 def _awaited_types(known: Sequence[Referral]) -> set[str]:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-import structlog
 from msgspec.structs import replace
 
 from consilium.appkit import deaths
@@ -19,6 +17,7 @@ from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.database import DatabaseTransaction, following, member_notices, people, referrals
+from consilium.database.jobs import WorkQueue
 from consilium.database.referrals import Need, Referral
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.orders import order_numbers_of
@@ -38,7 +37,8 @@ from consilium.ledger.errors import Refused
 
 REFERRALS_AT_ONCE: Final = 4
 RETRY_MS: Final = 30_000
-"""The wait after a failed look at a referral. For that long, other gateways also leave the referral to this one."""
+"""The least wait before another look at a request that could not be read."""
+RETRY_S_MAX: Final = 30.0
 UNANSWERED_REPEAT_MS: Final = 3_600_000
 OPEN_REPEAT_MS: Final = DAY_MS
 """How often a party repeats its notice, because the other may have restored a backup."""
@@ -46,8 +46,6 @@ CATCH_UP_MS: Final = 60_000
 """The least time between two notices that bring a restored party up to date."""
 KEPT_MS: Final = 400 * DAY_MS
 """How long after its last step a referral stays in the worklists."""
-
-_log = structlog.get_logger("gateway")
 
 
 class _Look(NamedTuple):
@@ -60,7 +58,7 @@ class _Look(NamedTuple):
 
 
 class Refresher:
-    """Looks at the referrals that are due. Several gateways may do so at once."""
+    """Declares the `job` that looks at the referrals that are due."""
 
     def __init__(self, services: Services, reader: ChartReader, earlier_classes: EarlierClasses) -> None:
         self._earlier_classes = earlier_classes
@@ -71,32 +69,20 @@ class Refresher:
         self._requester = FhirRequester(
             services.session, is_service=True, automated=True, permitted_only=True
         )
-
-    async def run(self) -> bool:
-        """Look at some referrals that are due, and return whether there were any. Raises Refused `database.*`."""
-        if not await self._database.query(self._is_any_due):
-            return False
-        await asyncio.gather(*map(self._refresh, await self._database.run(self._claim)))
-        return True
-
-    def _is_any_due(self) -> bool:
-        with self._database.read() as transaction:
-            return bool(referrals.due(transaction, self._session.clock_ms, 1))
-
-    def _claim(self) -> list[Referral]:
-        now_ms = self._session.clock_ms
-        with self._database.write() as transaction:
-            claimed = referrals.due(transaction, now_ms, REFERRALS_AT_ONCE)
-            for referral in claimed:
-                referrals.save(transaction, referral, now_ms + RETRY_MS)
-            return claimed
+        self.job = WorkQueue[Referral](
+            name="referrals.refresh",
+            database=services.database,
+            clock_ms=lambda: services.session.clock_ms,
+            table=referrals.REFERRALS,
+            read=lambda transaction, rows: transaction.unpack(rows[0].value, Referral),
+            handle=self._refresh,
+            items_at_once=REFERRALS_AT_ONCE,
+            delay_s_max=RETRY_S_MAX,
+            pauses_in_outage=False,
+        )
 
     async def _refresh(self, referral: Referral) -> None:
-        try:
-            look = await self._look(referral)
-        except Refused as refusal:
-            _log.warning("referrals.postponed", code=refusal.code)
-            return
+        look = await self._look(referral)
         if new_needs := await self._database.run(self._store, look):
             is_sensitive = any(version.is_sensitive for version in look.referral.versions) or any(
                 need.is_sensitive for need in new_needs

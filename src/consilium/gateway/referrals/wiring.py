@@ -2,29 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import Final
 
 from consilium.client.rpc import RpcClient
 from consilium.database import care_relationships, following, inbox, member_notices, referrals, staff_merges
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.records import ChartReader
 from consilium.gateway.consent import schema as consent_schema
+from consilium.gateway.inbox import receipts
 from consilium.gateway.inbox.visibility import Visibility
 from consilium.gateway.referrals.collector import Collector
 from consilium.gateway.referrals.refresh import Refresher
 from consilium.gateway.referrals.routes import ReferralRoutes
-from consilium.gateway.shared.notice_delivery import deliver_notices
+from consilium.gateway.shared.notice_delivery import NoticeDelivery, expiry_job
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.runtime.jobs import BackgroundJob, Periodic
-from consilium.runtime.periodic import Pause
-
-POLL_INTERVAL_S: Final = 1.0
-"""The node stores other members' notices, so the gateway has to look for them."""
-RESUME_INTERVAL_S: Final = 2.0
+from consilium.runtime.jobs import BackgroundJob
 
 
 class Referrals:
@@ -44,27 +37,17 @@ class Referrals:
             services.database.prepare(store.SCHEMA)
         reader = ChartReader(custodians, lambda: session.clock_ms)
         self._services = services
-        self._has_work = asyncio.Event()
-        self._collector = Collector(session, journal, services.gate, self._has_work.set)
         self._refresher = Refresher(services, reader, EarlierClasses(journal, session.wallet))
+        self._collector = Collector(session, journal, services.gate, self._refresher.job.wake)
         self.routes = ReferralRoutes(services, Visibility(session, services.gate, reader)).routes
 
     def jobs(self) -> list[BackgroundJob]:
         """Return the jobs that follow the referrals, and that deliver the notices to other members."""
+        session, database = self._services.session, self._services.database
         return [
-            Periodic("referrals.events", RESUME_INTERVAL_S, self._collector.follow, wait_first=False),
-            Periodic("referrals.refresh", RESUME_INTERVAL_S, self._work, wait_first=False),
-            Periodic("notices.delivery", POLL_INTERVAL_S, self._deliver),
+            self._collector.events_job,
+            self._collector.notices_job,
+            self._refresher.job,
+            NoticeDelivery(session, database).job,
+            expiry_job(database, lambda: session.clock_ms, (receipts.STORED, receipts.ACKNOWLEDGED)),
         ]
-
-    async def _work(self) -> Pause:
-        self._has_work.clear()
-        await self._collector.take_notices()
-        if not await self._refresher.run():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_INTERVAL_S):
-                    await self._has_work.wait()
-        return Pause(0)
-
-    async def _deliver(self) -> None:
-        await deliver_notices(self._services.session, self._services.database)

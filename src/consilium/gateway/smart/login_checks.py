@@ -7,27 +7,26 @@ during which the login continues. Each gateway claims the checks that are due, s
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 import sqlalchemy as sa
-import structlog
 
-from consilium.gateway.shared import rows
+from consilium.database import DatabaseTransaction
+from consilium.database.jobs import ItemId, WorkQueue, for_each
 from consilium.gateway.smart.directory import GroupMapping
 from consilium.gateway.smart.provider import OpenIdProvider
 from consilium.gateway.smart.schema import GRANTS, LOGIN_CHECKS
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import CHECK_INTERVAL_MS, Grant, ProviderToken, Store, lookup
-from consilium.ledger.errors import Refused
+from consilium.runtime.jobs import BackgroundJob, Periodic
 from consilium.runtime.periodic import Pause
+from consilium.runtime.retry import Retry
 
 RETRY_MS: Final = 60_000
-"""The time after which a claimed check is due again, unless it has succeeded. It exceeds a check's timeouts."""
+"""The time after which a failed check is due again."""
+CHECK_TIMEOUT_S: Final = 50.0
 CONCURRENT_CHECKS_MAX: Final = 32
-
-_log = structlog.get_logger("gateway")
 
 
 class LoginChecks:
@@ -50,30 +49,40 @@ class LoginChecks:
         self._session_keys = session_keys
         self._clock_ms = clock_ms
         self._is_required = is_required
-        self._next_search_ms = 0
 
-    async def check_due(self) -> Pause | None:
-        """Run one batch of the checks that are due, and ask for the next round at once if more may be waiting.
-
-        Raises:
-            Refused: `database.*`, or the provider's error if every check of the batch has failed.
-        """
-        if self._is_required and self._clock_ms() >= self._next_search_ms:
-            for grant in await self._database.query(self._grants_without_token):
-                await self._end(grant)
-            self._next_search_ms = self._clock_ms() + CHECK_INTERVAL_MS
-        due_checks = await self._database.run(self._claim_due)
-        outcomes = await asyncio.gather(
-            *(self._check(*check) for check in due_checks), return_exceptions=True
+    def jobs(self, poll_interval_s: float) -> list[BackgroundJob]:
+        """Return the jobs that check the logins."""
+        checks = WorkQueue(
+            name="logins.checks",
+            database=self._database,
+            clock_ms=self._clock_ms,
+            table=LOGIN_CHECKS,
+            read=_read_check,
+            handle=self._check,
+            items_at_once=CONCURRENT_CHECKS_MAX,
+            poll_interval_s=poll_interval_s,
+            timeout_s=CHECK_TIMEOUT_S,
+            retry=Retry(first_s=RETRY_MS / 1_000),
+            delay_s_max=RETRY_MS / 1_000,
         )
-        errors = [outcome for outcome in outcomes if outcome is not None]
-        for error in errors:
-            if not isinstance(error, Refused) or len(errors) == len(due_checks):
-                raise error
-            _log.warning("gateway.login_check_failed", code=error.code, detail=error.detail)
-        return Pause(0) if len(due_checks) == CONCURRENT_CHECKS_MAX else None
+        unchecked = Periodic("logins.unchecked", poll_interval_s, self._end_unchecked, is_critical=True)
+        return [checks, unchecked] if self._is_required else [checks]
 
-    async def _check(self, grant: Grant, token: ProviderToken) -> None:
+    async def _end_unchecked(self) -> Pause:
+        await for_each(
+            self._database,
+            "logins.unchecked",
+            await self._database.query(self._grants_without_token),
+            self._end,
+            identify=lambda grant: ItemId(grant.id),
+            clock_ms=self._clock_ms,
+        )
+        return Pause(CHECK_INTERVAL_MS / 1_000)
+
+    async def _check(self, login: tuple[Grant, ProviderToken] | None) -> None:
+        if login is None:
+            return
+        grant, token = login
         # A token must never be sent to another provider than the one that issued it.
         is_own = token.issuer == self._provider.issuer
         response = await self._provider.refresh(token.refresh_token) if is_own else None
@@ -94,32 +103,6 @@ class LoginChecks:
         await self._database.run(self._store.end, grant)
         await self._session_keys.end(grant.practitioner)
 
-    def _claim_due(self) -> list[tuple[Grant, ProviderToken]]:
-        now_ms = self._clock_ms()
-        is_due = LOGIN_CHECKS.c.due_ms <= now_ms
-        with self._database.read() as transaction:
-            if rows.first(transaction, LOGIN_CHECKS, is_due) is None:
-                return []
-        query = (
-            sa.select(LOGIN_CHECKS, GRANTS.c.value.label("packed_grant"))
-            .outerjoin(GRANTS, GRANTS.c.id == LOGIN_CHECKS.c.grant_id)
-            .where(is_due)
-            .order_by(LOGIN_CHECKS.c.due_ms)
-            .limit(CONCURRENT_CHECKS_MAX)
-        )
-        with self._database.write() as transaction:
-            due_rows = transaction.execute(query).all()
-            is_claimed = LOGIN_CHECKS.c.grant_id.in_([row.grant_id for row in due_rows])
-            transaction.execute(LOGIN_CHECKS.update().where(is_claimed).values(due_ms=now_ms + RETRY_MS))
-            # A patient's erasure deletes the grants that name the patient, and leaves their checks.
-            has_grant = sa.exists().where(GRANTS.c.id == LOGIN_CHECKS.c.grant_id)
-            transaction.execute(LOGIN_CHECKS.delete().where(is_claimed, ~has_grant))
-            return [
-                (transaction.unpack(row.packed_grant, Grant), transaction.unpack(row.value, ProviderToken))
-                for row in due_rows
-                if row.packed_grant is not None
-            ]
-
     def _save(self, grant: Grant, token: ProviderToken, due_in_ms: int) -> None:
         with self._database.write() as transaction:
             values = {"value": transaction.pack(None, token), "due_ms": self._clock_ms() + due_in_ms}
@@ -134,3 +117,15 @@ class LoginChecks:
         with self._database.read() as transaction:
             packed_grants = transaction.execute(sa.select(GRANTS.c.value).where(is_from_provider, ~has_token))
             return [transaction.unpack(packed_grant, Grant) for packed_grant in packed_grants.scalars().all()]
+
+
+def _read_check(
+    transaction: DatabaseTransaction, rows: Sequence[sa.Row[Any]]
+) -> tuple[Grant, ProviderToken] | None:
+    """Return a check's grant and token. Delete the check if a patient's erasure has deleted its grant."""
+    (row,) = rows
+    packed_grant = transaction.execute(sa.select(GRANTS.c.value).where(GRANTS.c.id == row.grant_id)).scalar()
+    if packed_grant is None:
+        transaction.execute(LOGIN_CHECKS.delete().where(LOGIN_CHECKS.c.grant_id == row.grant_id))
+        return None
+    return transaction.unpack(packed_grant, Grant), transaction.unpack(row.value, ProviderToken)

@@ -66,7 +66,6 @@ class Smart:
     served: DeclaredCapabilities
     clients: Clients
     jobs: list[BackgroundJob]
-    login_checks: LoginChecks | None
     subscriber_access: SubscriberAccess
     cds_clients: CdsClients
     patient_logins: OpenIdPatientLogins
@@ -120,7 +119,6 @@ async def open_smart_server(
             server, clients, session_keys, patients, fetcher, apps, institution
         )
         jobs: list[BackgroundJob] = [Periodic("logins.expiry", SWEEP_INTERVAL_S, sweep, is_critical=True)]
-        login_checks = None
         if isinstance(provider, OpenIdProvider):
             login_checks = LoginChecks(
                 store,
@@ -130,7 +128,7 @@ async def open_smart_server(
                 server.clock_ms,
                 is_required=settings.check_with_provider,
             )
-            jobs.append(Periodic("logins.checks", SWEEP_INTERVAL_S, login_checks.check_due))
+            jobs += login_checks.jobs(SWEEP_INTERVAL_S)
         yield Smart(
             askers=TokenAskers(clients, store, session_keys, patient_apps=apps),
             at_portal=portal_tokens,
@@ -145,7 +143,6 @@ async def open_smart_server(
             served=discovery.security_section(urls.issuer),
             clients=clients,
             jobs=jobs,
-            login_checks=login_checks,
             subscriber_access=SubscriberAccess(clients, store, session_keys),
             cds_clients=CdsClients(clients, store, session_keys, fetcher),
             patient_logins=OpenIdPatientLogins(fetcher, hospital, settings.issuer),

@@ -7,34 +7,37 @@ gateway follows the events, and the first to see an event queues it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final
-
-import structlog
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple
 
 from consilium.appkit.task_feed import TaskFeed
-from consilium.client.events import EventCursor, fork_since
+from consilium.client.events import fork_since
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.results import EventAt
+from consilium.database import DatabaseTransaction
+from consilium.database.jobs import Follower, ItemId, for_each
 from consilium.gateway.consent.drafts import Drafts, ProposalEntry
-from consilium.gateway.shared.bookmarked_events import CURSOR_SAVE_INTERVAL
-from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.subscriptions import requests, topics
 from consilium.gateway.subscriptions.list_filters import ListFilters
 from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
-from consilium.runtime.periodic import Failure, Tolerance, periodically
+from consilium.runtime.jobs import Periodic
 
-RECONNECT_DELAY_S: Final = 1.0
 START_TIMEOUT_S: Final = 10.0
 SCAN_INTERVAL_S: Final = 1.0
 
-_log = structlog.get_logger("gateway")
+
+class _Match(NamedTuple):
+    subscription_ids: Sequence[str]
+    patient: bytes
+    ledger_id: bytes
+    time_ms: int
 
 
 class EventCollector:
-    """Follows the event sources. `on_queued` is called with the id of each subscription that gets a queued event."""
+    """Declares the jobs that follow the event sources. `on_queued` receives each subscription that gets an event."""
 
     def __init__(
         self,
@@ -59,6 +62,26 @@ class EventCollector:
         self._base = base
         self._started = asyncio.Event()
         self._scan_lock = asyncio.Lock()
+        self._block: tuple[int, Sequence[Subscription]] = (-1, ())
+        """The height of the last event, and the subscriptions that were active then."""
+        self._unannounced_ids: set[str] = set()
+        self._may_have_failures = True
+        self.events_job = Follower[_Match](
+            name="subscriptions.events",
+            database=self._database,
+            rpc=rpc,
+            clock_ms=clock_ms,
+            kinds=topics.KINDS,
+            prepare=self._prepare,
+            load_bookmark=lambda _: store.bookmark(),
+            save_bookmark=store.save_bookmark,
+            find=self._match,
+            apply=self._queue,
+            patient_of=topics.patient_of,
+            order_by=topics.patient_of,
+            on_applied=self._announce,
+        )
+        self.scan_job = Periodic("subscriptions.tasks", SCAN_INTERVAL_S, self._scan_if_subscribed)
 
     async def position(self, topic: str = "") -> Cursor:
         """Return the cursor after the newest block, at which a new subscription to a topic starts.
@@ -72,7 +95,8 @@ class EventCollector:
             raise Refused("gateway.unreachable", "the node's event stream is unavailable") from None
         await self.scan()
         if topic == topics.TASK.url:
-            await self._scan_tasks()
+            for application in self._feeds:
+                await self._scan_tasks(application)
         try:
             return await self._after_tip()
         except Refused as refusal:
@@ -81,73 +105,34 @@ class EventCollector:
     async def _after_tip(self) -> Cursor:
         return Cursor(int((await self._rpc.status())["height"]) + 1, -1)
 
-    async def run(self) -> None:
-        """Follow ledger events and proposed consents until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._follow())
-            group.create_task(upkeep(SCAN_INTERVAL_S, self._scan_if_subscribed))
-
     # --- the ledger ---
 
-    async def _follow(self) -> None:
-        is_outage_logged = False
+    async def _prepare(self) -> None:
+        """Rewind the subscriptions after a quorum recovery, and skip the past events if there is no subscription."""
+        if fork := await fork_since(self._rpc, await self._database.query(self._store.generation)):
+            await self._database.run(self._store.rewind, fork)
+        await self._database.run(self._store.start, await self._after_tip())
+        self._block = (-1, ())
+        self._started.set()
 
-        async def listen() -> None:
-            nonlocal is_outage_logged
-            if fork := await fork_since(self._rpc, await self._database.query(self._store.generation)):
-                await self._database.run(self._store.rewind, fork)
-            start_cursor = await self._database.run(self._store.start, await self._after_tip())
-            cursor = EventCursor(self._rpc, topics.KINDS, after=start_cursor)
-            self._started.set()
-            skipped_count, height, active_subscriptions = 0, -1, list[Subscription]()
-            async for ledger_event in cursor.follow():
-                is_outage_logged = False
-                if ledger_event.cursor.height != height:  # A new subscription starts with a later block.
-                    height, active_subscriptions = (
-                        ledger_event.cursor.height,
-                        await self._active_subscriptions(),
-                    )
-                skipped_count = await self._queue_event(ledger_event, active_subscriptions, skipped_count)
+    async def _match(self, entry: EventAt) -> _Match | None:
+        if (concern := topics.concerns(entry.event)) is None:
+            return None
+        if entry.cursor.height != self._block[0]:  # A new subscription starts with a later block.
+            self._block = entry.cursor.height, await self._active_subscriptions()
+        (topic_urls, patient, ledger_id), subscriptions = concern, self._block[1]
+        matching_ids = set(await self._matching_ids(subscriptions, topic_urls, patient, entry.cursor))
+        candidates = [subscription for subscription in subscriptions if subscription.id in matching_ids]
+        subscription_ids = await self._list_filters.covering(candidates, patient, entry.event.time_ms)
+        return _Match(subscription_ids, patient, ledger_id, entry.event.time_ms) if subscription_ids else None
 
-        def report(failure: Failure) -> None:
-            nonlocal is_outage_logged
-            if not is_outage_logged:
-                _log.warning("gateway.news_not_heard", code=failure.error.code, detail=failure.error.detail)
-            is_outage_logged = True
+    def _queue(self, transaction: DatabaseTransaction, match: _Match) -> None:
+        self._store.queue_event(transaction, *match)
+        self._unannounced_ids.update(match.subscription_ids)
 
-        await periodically(RECONNECT_DELAY_S, listen, tolerance=Tolerance((Refused,), report))
-
-    async def _queue_event(
-        self, ledger_event: EventAt, active_subscriptions: Sequence[Subscription], skipped_count: int
-    ) -> int:
-        """Queue an event. Return the number of irrelevant events since the cursor was last saved."""
-        topic_match = topics.concerns(ledger_event.event)
-        subscription_ids: list[str] = []
-        if topic_match is not None:
-            topic_urls, patient, _ = topic_match
-            matching_ids = set(
-                await self._matching_ids(active_subscriptions, topic_urls, patient, ledger_event.cursor)
-            )
-            candidates = [
-                subscription for subscription in active_subscriptions if subscription.id in matching_ids
-            ]
-            subscription_ids = await self._list_filters.covering(
-                candidates, patient, ledger_event.event.time_ms
-            )
-        if not subscription_ids and skipped_count < CURSOR_SAVE_INTERVAL:
-            return skipped_count + 1
-        patient, ledger_id = (b"", b"") if topic_match is None else topic_match[1:]
-        await self._database.run(
-            self._store.queue_event,
-            ledger_event.cursor,
-            subscription_ids,
-            patient,
-            ledger_id,
-            ledger_event.event.time_ms,
-        )
-        for subscription_id in subscription_ids:
-            self._on_queued(subscription_id)
-        return 0
+    def _announce(self) -> None:
+        while self._unannounced_ids:
+            self._on_queued(self._unannounced_ids.pop())
 
     async def _active_subscriptions(self) -> list[Subscription]:
         return [subscription for _, subscription in (await self._database.query(self._store.active)).values()]
@@ -178,32 +163,41 @@ class EventCollector:
 
     async def _scan_if_subscribed(self) -> None:
         subscribed_topics = {subscription.asked.topic for subscription in await self._active_subscriptions()}
+        scans: dict[str, Callable[[], Awaitable[None]]] = {}
         if topics.CONSENT.url in subscribed_topics:
-            await self.scan()
+            scans["proposed consents"] = self.scan
         if topics.TASK.url in subscribed_topics:
-            await self._scan_tasks()
+            scans |= {application: partial(self._scan_tasks, application) for application in self._feeds}
+        if scans or self._may_have_failures:
+            self._may_have_failures = True
+            await for_each(
+                self._database,
+                self.scan_job.name,
+                scans,
+                lambda source: scans[source](),
+                identify=ItemId,
+                clock_ms=self._clock_ms,
+            )
+            self._may_have_failures = bool(scans)
 
-    async def _scan_tasks(self) -> None:
-        """Queue events for the tasks that applications have published since the last scan."""
+    async def _scan_tasks(self, application: str) -> None:
+        """Queue events for the tasks that an application has published since the last scan."""
         topic_urls = frozenset({topics.TASK.url})
-        for application, feed in self._feeds.items():
-            last_position = await self._database.query(self._store.last_task, application)
-            while tasks := await feed.after(self._database, last_position):
-                active_subscriptions = await self._active_subscriptions()
-                task_recipients = [
-                    (task, await self._matching_ids(active_subscriptions, topic_urls, task.patient, None))
-                    for task in tasks
-                ]
-                await self._database.run(
-                    self._store.queue_tasks, application, task_recipients, self._clock_ms()
-                )
-                for notified_id in {
-                    subscription_id
-                    for _, subscription_ids in task_recipients
-                    for subscription_id in subscription_ids
-                }:
-                    self._on_queued(notified_id)
-                last_position = tasks[-1].position
+        last_position = await self._database.query(self._store.last_task, application)
+        while tasks := await self._feeds[application].after(self._database, last_position):
+            active_subscriptions = await self._active_subscriptions()
+            task_recipients = [
+                (task, await self._matching_ids(active_subscriptions, topic_urls, task.patient, None))
+                for task in tasks
+            ]
+            await self._database.run(self._store.queue_tasks, application, task_recipients, self._clock_ms())
+            for notified_id in {
+                subscription_id
+                for _, subscription_ids in task_recipients
+                for subscription_id in subscription_ids
+            }:
+                self._on_queued(notified_id)
+            last_position = tasks[-1].position
 
     async def scan(self) -> None:
         """Queue events for the consents proposed since the last scan."""

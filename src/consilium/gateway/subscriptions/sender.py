@@ -10,13 +10,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 from urllib.parse import urlsplit
 
+import sqlalchemy as sa
 import structlog
 
+from consilium.database.jobs import failed_items
+from consilium.database.jobs.failed_items import JobItem
 from consilium.database.leases import Lease
 from consilium.gateway.audit.events import EXPORT, Activity
 from consilium.gateway.audit.trail import AuditTrail
@@ -37,6 +40,7 @@ from consilium.gateway.subscriptions.requests import HOOK, Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.jobs import JobProgress, code_of
 from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 
@@ -80,13 +84,13 @@ class _Signals:
 
 @dataclass(slots=True)
 class _DeliveryState:
-    """One subscription's delivery state: consecutive failures, last success, and the last ledger error."""
+    """One subscription's delivery state: consecutive failures and last success."""
 
     signals: _Signals
     settings: Asked | None = None
     failures: int = 0
     sent_s: float = field(default_factory=monotonic_s)
-    last_error_code: str = ""
+    may_have_failed: bool = True
     retry_delay_s: float = OUTAGE_RETRY_S
     checked_position: int = 0
     """The queue position up to which irrelevant events were removed."""
@@ -97,7 +101,13 @@ class _DeliveryState:
 
 
 class NotificationSender:
-    """Runs one delivery task for each active subscription that this gateway is responsible for."""
+    """The job that runs one delivery task for each active subscription that this gateway is responsible for.
+
+    Its item is a subscription, because the events keep their order. A failed one is retried within a minute.
+    """
+
+    name: Final = "subscriptions.delivery"
+    is_critical: Final = False
 
     def __init__(
         self,
@@ -119,7 +129,10 @@ class NotificationSender:
         self._database = store.database
         store.database.prepare(shared_schema.SCHEMA)
         self._lease = Lease(store.database, shared_schema.JOB_LEASES, LEASE)
+        store.database.prepare(failed_items.SCHEMA)
+        self._progress = JobProgress(self.name)
         self._revisions: dict[str, int] = {}
+        self._has_polled = False
         self._position = 0
 
     def notify_queued(self, subscription_id: str) -> None:
@@ -134,9 +147,9 @@ class NotificationSender:
             signals.queued.set()
         self._poll_requested.set()
 
-    async def run(self) -> None:
+    async def run(self, progress: JobProgress) -> None:
         """Start and run the delivery tasks until cancelled."""
-        last_error_code = ""
+        self._progress = progress
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
@@ -147,13 +160,12 @@ class NotificationSender:
                             group.create_task(
                                 self._serve(subscription_id, signals), name="gateway.subscription"
                             )
-                        last_error_code = ""
+                        progress.note_success()
                     except Refused as refusal:
-                        if refusal.code != last_error_code:
-                            _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
-                        last_error_code = refusal.code
+                        progress.note_failure(refusal)
                     await _wait_for(self._poll_requested, until_next_round_s(POLL_S))
         finally:
+            self._signals_by_id.clear()
             with contextlib.suppress(Refused, TimeoutError):  # Otherwise the lease expires.
                 async with asyncio.timeout(RELEASE_TIMEOUT_S):
                     await self._database.run(self._lease.release)
@@ -166,7 +178,9 @@ class NotificationSender:
             if revisions.get(subscription_id) != self._revisions.get(subscription_id):
                 signals.changed.set()
                 signals.queued.set()
-        self._revisions = revisions
+        if not self._has_polled or self._revisions.keys() - revisions.keys():
+            await self._database.run(self._forget_ended, revisions)
+        self._revisions, self._has_polled = revisions, True
         if not active_by_id:
             return []
         had_lease = self._lease.is_held
@@ -211,15 +225,39 @@ class NotificationSender:
                         is_served = False
                     else:
                         await self._step(subscription, state)
-                except Refused as refusal:
-                    if refusal.code != state.last_error_code:
-                        _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
-                    state.last_error_code = refusal.code
+                        if state.may_have_failed:
+                            await self._database.run(self._store_outcome, subscription_id, None)
+                            state.may_have_failed = False
+                except Exception as error:  # noqa: BLE001 - It is stored, and the other subscriptions continue.
+                    self._progress.note_item_failure(error)
+                    state.may_have_failed = True
+                    with contextlib.suppress(Refused):  # The database may be the cause.
+                        await self._database.run(self._store_outcome, subscription_id, error)
                     state.retry_delay_s = min(ACCESS_CHECK_INTERVAL_S, 2 * state.retry_delay_s)
                     await _wait_for(signals.changed, state.retry_delay_s)
         finally:
             del self._signals_by_id[subscription_id]
             self._poll_requested.set()  # The subscription may have been reactivated meanwhile.
+
+    def _store_outcome(self, subscription_id: str, error: Exception | None) -> None:
+        """Store a failure without its message, because no patient's erasure would delete that."""
+        item = self._item_for(subscription_id)
+        with self._database.write() as transaction:
+            if error is None:
+                failed_items.finish(transaction, item)
+            else:
+                summary = Refused(code_of(error), f"Subscription/{subscription_id}")
+                failed_items.record(transaction, item, summary, self._clock_ms())
+
+    def _forget_ended(self, active_ids: Collection[str]) -> None:
+        active_keys = {self._item_for(subscription_id).key for subscription_id in active_ids}
+        stored_keys = sa.select(failed_items.ITEMS.c.item).where(failed_items.ITEMS.c.job == self.name)
+        with self._database.write() as transaction:
+            for key in set(transaction.execute(stored_keys).scalars()) - active_keys:
+                failed_items.finish(transaction, JobItem(self.name, key))
+
+    def _item_for(self, subscription_id: str) -> JobItem:
+        return JobItem(self.name, self._database.lookup("jobs.subscription", subscription_id))
 
     async def _step(self, subscription: Subscription, state: _DeliveryState) -> None:
         """Send one notification, or wait for one. Raises Refused if the ledger or the database is unavailable."""
@@ -288,7 +326,7 @@ class NotificationSender:
 
         On failure, back off or set the status to `error`.
         """
-        state.last_error_code, state.retry_delay_s = "", OUTAGE_RETRY_S
+        state.retry_delay_s = OUTAGE_RETRY_S
         if subscription.asked != state.settings:
             state.settings, state.failures = subscription.asked, 0
         if not self._is_responsible(subscription):

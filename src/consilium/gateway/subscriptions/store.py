@@ -216,16 +216,15 @@ class Store:
                         transaction, msgspec.structs.replace(subscription, since=str(fork.position))
                     )
 
-    def queue_event(
-        self, cursor: Cursor, subscription_ids: Iterable[str], patient: bytes, ledger_id: bytes, time_ms: int
-    ) -> None:
-        """Queue an event for the subscriptions in `subscription_ids` and save the cursor, unless another gateway has
-        done so.
-        """
-        with self.database.write() as transaction:
-            if (stored_cursor := self.saved_cursor()) is None or stored_cursor < cursor:
-                self._add(transaction, subscription_ids, patient, ledger_id, time_ms)
-                transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(cursor)})
+    def bookmark(self) -> str | None:
+        """Return the saved event cursor with its generation, as the text of a `Bookmark`."""
+        return None if (cursor := self.saved_cursor()) is None else str(Bookmark(cursor, self.generation()))
+
+    def save_bookmark(self, transaction: DatabaseTransaction, text: str) -> None:
+        """Replace the value that `bookmark` returns."""
+        bookmark = Bookmark.parse(text)
+        self.rewind(bookmark)
+        transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(bookmark.position)})
 
     def last_proposal(self) -> int:
         """Return the position of the last proposed consent that was queued, or 0."""
@@ -242,7 +241,7 @@ class Store:
             if not transaction.execute(
                 QUEUED_PROPOSALS.delete().where(QUEUED_PROPOSALS.c.id == proposal_id)
             ).rowcount:
-                self._add(transaction, subscription_ids, patient, bytes.fromhex(proposal_id), time_ms)
+                self.queue_event(transaction, subscription_ids, patient, bytes.fromhex(proposal_id), time_ms)
             transaction.upsert(PROGRESS, {"name": PROPOSALS, "value": str(position)})
 
     def last_task(self, application: str) -> int:
@@ -258,11 +257,11 @@ class Store:
             last_position = self.last_task(application)
             for task, subscription_ids in tasks:
                 if task.position > last_position:
-                    self._add(transaction, subscription_ids, task.patient, task.id, time_ms)
+                    self.queue_event(transaction, subscription_ids, task.patient, task.id, time_ms)
                     last_position = task.position
             transaction.upsert(PROGRESS, {"name": f"{TASKS} {application}", "value": str(last_position)})
 
-    def _add(
+    def queue_event(
         self,
         transaction: DatabaseTransaction,
         subscription_ids: Iterable[str],
@@ -270,6 +269,7 @@ class Store:
         ledger_id: bytes,
         time_ms: int,
     ) -> None:
+        """Queue an event for some subscriptions, in the transaction that saves the position of its source."""
         if not transaction.admits(QUEUE, self.database.patient_ref(patient)):
             return
         for subscription_id in subscription_ids:

@@ -68,6 +68,11 @@ KINDS: Final = (
 """The ledger events that can trigger a topic. Proposed consents and tasks are local and have no event."""
 
 
+def patient_of(event: Event) -> bytes | None:
+    """Return the patient whom an event concerns."""
+    return None if (concern := concerns(event)) is None else concern[1]
+
+
 def concerns(event: Event) -> tuple[frozenset[str], bytes, bytes] | None:
     """Return an event's topics, patient, and bundle or transaction id, or None if it concerns no patient."""
     if event.kind == records.COMPLETED.name:

@@ -43,7 +43,7 @@ from consilium.gateway.subscriptions.tasks import Permissions, Tasks
 from consilium.gateway.subscriptions.visit_events import VisitEvents
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.gateway.subscriptions.websocket_channel import WebSocketChannel
-from consilium.runtime.jobs import BackgroundJob, Service
+from consilium.runtime.jobs import BackgroundJob
 from consilium.runtime.net.outbound import DIRECT, Outbound
 
 
@@ -136,10 +136,7 @@ class Subscriptions:
 
     def jobs(self) -> list[BackgroundJob]:
         """Return the jobs that collect events and deliver notifications."""
-        return [
-            Service("subscriptions.events", self._collector.run),
-            Service("subscriptions.delivery", self._sender.run),
-        ]
+        return [self._collector.events_job, self._collector.scan_job, self._sender]
 
     async def close_websockets(self) -> None:
         """Disconnect the subscribers, so that the server need not wait for them when it stops."""

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import sqlalchemy as sa
 import structlog
 
-from consilium.database import chart_entries, errors as database_errors
+from consilium.database import chart_entries
 from consilium.database.chart_entries import WAITING, WaitingEntry
+from consilium.database.jobs import ItemId, for_each
+from consilium.database.jobs.attempts import ITEM_TIMEOUT_S, attempt, is_outage
 from consilium.gateway.writes.store import WriteEffects, WriteStore, application_client, filed_version
 from consilium.ingest.queue.api import Change, IngestionBatch, IngestionQueue, QueuedBatchStatus
 from consilium.ingest.queue.contents import Item, Share
@@ -26,12 +28,12 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.transient_errors import is_transient_error
 
+JOB: Final = "filing.releases"
 POLL_INTERVAL_S: Final = 1.0
 PATIENTS_AT_ONCE_MAX: Final = 64
 WAITING_SHARE: Final = 14 / 15
 """The part of the permitted delay that lies between two batches. The rest is left for recording the batch."""
 
-_RETRIED_CODES: Final = frozenset({"receiving.full", *database_errors.CODES})
 _log: Final = structlog.get_logger("gateway")
 _OLDEST_MS: Final = sa.select(sa.func.min(WAITING.c.filed_ms))
 
@@ -51,23 +53,46 @@ class FiledEntries:
         self._queue = queue
         self._clock_ms = clock_ms
         self._last_batch_ms: int | None = None
+        self._failed_owners: set[bytes] = set()
+        self._may_have_failures = True
 
     async def release_due(self, delay_s: float) -> None:
         """Start a batch if its time has come, and release the entries that do not wait for a later one.
 
-        Raises Refused after a transient error. The remaining entries then keep waiting.
+        A patient whose entries fail becomes a failed item. Raises Refused in an outage, and the entries keep waiting.
         """
-        is_due = ~WAITING.c.is_batched
         owners = await self._database.run(self._due_owners, delay_s)
+        self._failed_owners.intersection_update(owners)
+        owners = [owner for owner in owners if owner not in self._failed_owners]
         secrets.SystemRandom().shuffle(owners)
+        # Concurrent releases share their commits, so only the failed ones run one after another.
         for start in range(0, len(owners), PATIENTS_AT_ONCE_MAX):
-            releases = [
-                self._release(is_due, WAITING.c.patient == owner)
-                for owner in owners[start : start + PATIENTS_AT_ONCE_MAX]
-            ]
-            for outcome in await asyncio.gather(*releases, return_exceptions=True):
-                if outcome is not None:
-                    raise outcome
+            group = owners[start : start + PATIENTS_AT_ONCE_MAX]
+            errors = await asyncio.gather(
+                *(attempt(self._release_of(owner), ITEM_TIMEOUT_S) for owner in group)
+            )
+            if outage := next(filter(is_outage, errors), None):
+                raise outage
+            self._failed_owners.update(owner for owner, error in zip(group, errors, strict=True) if error)
+        if self._failed_owners or self._may_have_failures:
+            await for_each(
+                self._database,
+                JOB,
+                await self._database.query(self._patients_of, list(self._failed_owners)),
+                lambda patient: self._release_of(self._database.patient_ref(patient)),
+                identify=lambda patient: ItemId(patient, patient),
+                clock_ms=self._clock_ms,
+            )
+            self._may_have_failures = bool(self._failed_owners)
+
+    async def _release_of(self, owner: bytes) -> None:
+        await self._release(~WAITING.c.is_batched, WAITING.c.patient == owner)
+        self._failed_owners.discard(owner)
+
+    def _patients_of(self, owners: Sequence[bytes]) -> list[bytes]:
+        return [
+            entry.name.patient for owner in owners for entry in self._entries(WAITING.c.patient == owner)[:1]
+        ]
 
     async def release_resource(self, resource_type: str, chart_id: str) -> None:
         """Release a resource's versions ahead of their batch, so that they precede a correction."""
@@ -116,7 +141,7 @@ class FiledEntries:
             try:
                 await self._queue.take(IngestionBatch(version.batch, _source(entry), (change,)))
             except Refused as refusal:
-                if is_transient_error(refusal) or refusal.code in _RETRIED_CODES:
+                if is_transient_error(refusal):
                     raise
                 await asyncio.to_thread(self._hold, entry, change, refusal)
             else:
@@ -144,7 +169,10 @@ class FiledEntries:
             entry.record, name.resource_type, entry.content, change.reference, name.id, change.condition
         )
         with self._database.write() as transaction:
-            if chart_entries.remove(transaction, entry) and refusal.code != "erasure.erased":
+            if chart_entries.remove(transaction, entry) and refusal.code not in (
+                "erasure.erased",
+                "database.erased",
+            ):
                 held_parts.hold(name.patient, Share(_source(entry), b"", None, [item]), refusal)
                 _log.error("receiving.refused", code=refusal.code, source=_source(entry))
 

@@ -87,7 +87,7 @@ class Clinic:
     async def recipients_on(self, day):
         self.notify.reset_mock()
         self.go_to(day)
-        await self.job.run()
+        await self.job.queue.run_once()
         return [call.args[1] for call in self.notify.await_args_list]
 
     async def reminded_days(self, days):

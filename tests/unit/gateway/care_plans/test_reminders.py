@@ -1,17 +1,13 @@
 """The background job reminds patients of their plans, and of screening and vaccinations."""
 
 from datetime import timedelta
-from unittest import mock
 
 import pytest
-from structlog.testing import capture_logs
 
 from consilium.database import care_plans, recorded_deaths
 from consilium.formats.decision_support import checks
-from consilium.gateway.care_plans import reminders
 from consilium.gateway.cds.person_charts import PersonCharts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.ledger.errors import Refused
 from tests.unit.formats.care_plans.examples import START
 from tests.unit.formats.decision_support.examples import concept
 from tests.unit.gateway.care_plans.clinic import ADA, GUARDIAN, HBA1C, OTHER_ACCOUNT, clinic as clinic
@@ -42,26 +38,6 @@ async def test_a_reminder_waits_for_the_chart_and_for_the_patients_node(clinic):
     assert await clinic.recipients_on(1) == [ADA]
     clinic.notify.return_value = True
     assert await clinic.reminded_days([2, 3]) == [2]
-
-
-async def test_a_gateway_without_the_nodes_key_logs_that_hourly_and_leaves_the_reminder_to_another(clinic):
-    other_gateway = reminders.Reminders(clinic.services, None)
-    refusal = Refused("readings.not_employed")
-    clinic.go_to(0)
-    with mock.patch.object(other_gateway._charts, "open", side_effect=refusal), capture_logs() as log_entries:
-        for elapsed_ms in (0, reminders.WRONG_KEY_PAUSE_MS - 1, 1):
-            clinic.session.clock_ms += elapsed_ms
-            await other_gateway.run()
-    assert [entry["event"] for entry in log_entries] == ["gateway.reminders_need_node_key"] * 2
-    assert await clinic.recipients_on(0) == [ADA, GUARDIAN]
-
-
-async def test_a_run_waits_for_the_lock_of_the_previous_one(clinic):
-    backend = clinic.database.backend
-    attempts = iter([lambda name: None])
-    try_lock = backend.try_lock
-    with mock.patch.object(backend, "try_lock", lambda name: next(attempts, try_lock)(name)):
-        assert await clinic.recipients_on(0) == [ADA, GUARDIAN]
 
 
 async def test_reminders_end_with_a_death_an_erasure_or_the_plan(clinic):

@@ -11,6 +11,7 @@ from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import following, inbox, member_notices
 from consilium.database.following import Follower
+from consilium.database.jobs import failed_items
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.inbox.checker import Checker
 from consilium.gateway.inbox.deadlines import Deadlines
@@ -36,6 +37,7 @@ class Practice(NoticeReader):
         super().__init__(session, database, gate, self, self, self, None, ESCALATION_MS)
         database.prepare(following.SCHEMA)
         database.prepare(inbox.SCHEMA)
+        database.prepare(failed_items.SCHEMA)
         database.prepare(member_notices.SCHEMA)
         self.database, self.now_ms = database, NOW_MS
         self.lines, self.entries, self.requests = {}, {}, []
@@ -108,18 +110,18 @@ class Practice(NoticeReader):
 
     async def receive(self, *resources, **options):
         record_id = self.anchor(*resources, **options)
-        await self.checker.check(ADA)
+        await self.checker.job.run_once()
         return record_id
 
     async def erase(self, record_id):
         self.lines[record_id] = replace(self.lines[record_id], visible=False, erased=True)
         self.do(inbox.erase_copies, ADA, record_id.__eq__)
         self.do(inbox.queue_check, inbox.Check(ADA, "erasure", self.now_ms))
-        await self.checker.check(ADA)
+        await self.checker.job.run_once()
 
     async def wait(self, duration_ms):
         self.now_ms += duration_ms
-        await self.deadlines.run()
+        await self.deadlines.job.run_once()
 
     def items(self, clinician=LEE, *teams):
         return [item for _, item in self.do(inbox.page, "open", clinician, teams, None, 100)]

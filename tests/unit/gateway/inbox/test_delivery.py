@@ -1,6 +1,7 @@
 """New and changed records become a few items, which stay until somebody acknowledges them."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,8 +9,10 @@ from consilium.client.events import Bookmark
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import following, inbox, member_notices
+from consilium.database.jobs.failed_items import JobItem
 from consilium.gateway.inbox.collector import Collector
 from consilium.gateway.inbox.receipts import ACKNOWLEDGED, STORED
+from tests.support.jobs import due_values
 from tests.unit.gateway.inbox.fixtures import admission_resources, letter, result, stay
 from tests.unit.gateway.inbox.practice import (
     ADA,
@@ -112,13 +115,13 @@ async def test_after_a_restore_the_writer_finds_its_critical_results_again(pract
     practice.do(inbox.finish_check, inbox.Check(ADA, record_id.hex(), NOW_MS))
     for hook in inbox.SCHEMA.restore_hooks:
         practice.do(hook, False)
-    await practice.checker.check(ADA)
+    await practice.checker.job.run_once()
     assert practice.kinds(b"", inbox.ALL_CLINICIANS) == ["result!"]
 
 
 async def test_a_result_that_was_corrected_before_its_check_is_not_lost(practice):
     practice.anchor(result(NOW, 7, "HH"), replaces=practice.anchor(result(NOW, 7, "HH")))
-    await practice.checker.check(ADA)
+    await practice.checker.job.run_once()
     assert practice.kinds() == ["result!"]
 
 
@@ -235,7 +238,10 @@ async def test_only_an_orderer_whose_inbox_has_the_result_sends_a_receipt(practi
     record_id = await practice.receive(
         result(NOW, 7, "HH", identifier=ORDER_NUMBER), result(NOW, 4, identifier=ORDER_NUMBER)
     )
-    receipts = [(notice.member, notice.subject) for notice in practice.do(member_notices.due, NOW_MS, 10)]
+    receipts = [
+        (notice.member, notice.subject)
+        for notice in practice.do(due_values, member_notices.OUTBOX, member_notices.Notice, NOW_MS)
+    ]
     assert receipts == ([] if obstacle else [(HOSPITAL, record_id)])
 
 
@@ -273,20 +279,21 @@ async def test_a_repeated_check_doubles_nothing_and_a_failed_one_loses_nothing(p
     bundle = await practice.receive(*admission_resources(NOW))
     assert practice.items() == []
     practice.unreachable, practice.now_ms = {BEN}, NOW_MS + 1_000
-    await practice.checker.check(ADA)
+    await practice.checker.job.run_once()
     assert practice.kinds() == ["admission", "letter", "referral", "result!"]
     practice.acknowledge()
     practice.do(inbox.queue_check, inbox.Check(ADA, "again", NOW_MS, bundle))
-    await practice.checker.check(ADA)
+    await practice.checker.job.run_once()
     assert practice.items() == []
 
 
 def test_a_second_gateway_does_not_queue_an_event_again(practice):
-    collector, check = Collector(None, practice.database, None, None), inbox.Check(ADA, "event", NOW_MS)
+    follower = Collector(SimpleNamespace(rpc=None), practice.database, None, None).job
+    check, item = inbox.Check(ADA, "event", NOW_MS), JobItem(follower.name, b"event")
 
     def is_queued(bookmark):
         practice.do(inbox.finish_check, check)
-        collector.queue(bookmark, check)
+        follower._advance(bookmark, item, check, None)
         return bool(practice.do(lambda transaction: list(transaction.rows_of(inbox.CHECKS, ADA))))
 
     bookmarks = [

@@ -15,8 +15,10 @@ from consilium.database import (
     referrals,
     registry,
 )
-from consilium.gateway.inbox.checker import PATIENTS_AT_ONCE, RETRIES_AT_ONCE
+from consilium.gateway.inbox.checker import PATIENTS_AT_ONCE
 from consilium.gateway.inbox.collector import _is_known
+from consilium.runtime.jobs import JobRunner
+from tests.support.jobs import due_values
 from tests.unit.gateway.inbox.fixtures import result, stay
 from tests.unit.gateway.inbox.practice import (
     ADA,
@@ -53,7 +55,7 @@ async def test_a_preliminary_result_that_becomes_final_answers_the_order(practic
     await practice.receive(result(NOW, 7, flag, identifier=ORDER_NUMBER), replaces=first)
     await practice.wait(DAY_MS)
     assert practice.kinds(MOSS) == ["result!" if flag else "result"]
-    assert len(practice.do(member_notices.due, NOW_MS, 10)) == bool(flag)
+    assert len(practice.do(due_values, member_notices.OUTBOX, member_notices.Notice, NOW_MS)) == bool(flag)
 
 
 @pytest.mark.parametrize("author", [HOSPITAL, PRACTICE])
@@ -151,28 +153,38 @@ async def test_a_plan_that_only_the_backfill_has_found_gives_notices(practice):
     assert practice.kinds(b"", inbox.ALL_CLINICIANS) == ["admission"]
 
 
-@pytest.mark.parametrize(("stuck_count", "attempts"), [(PATIENTS_AT_ONCE - 1, 0), (60 * RETRIES_AT_ONCE, 1)])
-async def test_patients_whose_checks_hang_delay_nobody_else(practice, stuck_count, attempts):
-    is_finished, situation, check = asyncio.Event(), practice.situation, practice.checker.check
+@pytest.mark.parametrize(("stuck_count", "has_failed"), [(PATIENTS_AT_ONCE - 1, False), (240, True)])
+async def test_patients_whose_checks_hang_delay_nobody_else(practice, stuck_count, has_failed):
+    is_finished, is_full, queue = asyncio.Event(), asyncio.Event(), practice.checker.job
+    situation, check = practice.situation, queue.handle
+    stuck_patients = [number.to_bytes(16, "big") for number in range(stuck_count)]
 
     async def hang_unless_ada(patient, checks):
         if patient != ADA:
+            is_full.set()
             await asyncio.Event().wait()
         return await situation(patient, checks)
 
-    async def check_and_report(patient):
-        await check(patient)
+    async def check_and_report(checks):
+        await check(checks)
         is_finished.set()
 
     def queue_stuck_checks(transaction):
-        for number in range(stuck_count):
-            stuck = inbox.Check(number.to_bytes(16, "big"), "stuck", NOW_MS, attempts=attempts)
-            inbox.queue_check(transaction, stuck, attempts)
+        for patient in stuck_patients:
+            inbox.queue_check(transaction, inbox.Check(patient, "stuck", NOW_MS))
 
-    practice.situation, practice.checker.check = hang_unless_ada, check_and_report
     practice.do(queue_stuck_checks)
+    if has_failed:  # Ada's new check must start although her earlier one has failed too.
+        practice.unreachable = {*stuck_patients, ADA}
+        practice.do(inbox.queue_check, inbox.Check(ADA, "earlier", NOW_MS))
+        await queue.run_once()
+        practice.unreachable, practice.now_ms = set(), NOW_MS + 60_000
+        practice.do(inbox.queue_check, inbox.Check(ADA, "earlier", NOW_MS), NOW_MS + 120_000)
+    practice.situation, queue.handle = hang_unless_ada, check_and_report
+    checker = asyncio.create_task(JobRunner([queue]).run())
+    await is_full.wait()
     practice.anchor(result(NOW, 7, "HH"))
-    checker = asyncio.create_task(practice.checker.run())
+    queue.wake()
     await asyncio.wait_for(is_finished.wait(), 5)
     checker.cancel()
     assert (await asyncio.wait([checker], timeout=5))[0]

@@ -9,19 +9,56 @@ from consilium.client.linking import document
 from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import consent, death, delegation, lost_keys
 from consilium.contracts.people import identity
-from consilium.database import referrals, staff_merges
+from consilium.database import member_notices, referrals, staff_merges
 from consilium.database.referrals import Referral
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.referrals.collector import Collector
 from consilium.gateway.review import merge_service
 from consilium.gateway.review.actions import Reviewer
-from consilium.gateway.shared import bookmarked_events
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.store import ReviewQueue
+from tests.support.jobs import due_values
 
 ADA, BEN, CLEO, REQUEST, NORTH = (letter * 16 for letter in (b"a", b"b", b"c", b"r", b"n"))
+OWN, SOUTH = b"o" * 16, b"s" * 16
 TOMORROW_MS = 86_400_000
+
+
+async def handle(database, kind, subject, identity_kind=identity.INSTITUTION, status="active"):
+    database.prepare(member_notices.SCHEMA)
+    state = AsyncMock(return_value=SimpleNamespace(kind=identity_kind, status=status))
+    session = SimpleNamespace(rpc=None, identity=OWN, state=state)
+    follower = Collector(session, IntakeJournal(database), Gate(None), lambda: None).events_job
+    assert kind.name in follower.kinds
+    if findings := await follower.find(
+        EventAt(Cursor(1, 0), SimpleNamespace(kind=kind.name, subjects=[subject]))
+    ):
+        with database.write() as transaction:
+            follower.apply(transaction, findings)
+
+
+@pytest.mark.parametrize(
+    ("member", "status", "woken_patients"),
+    [(NORTH, "active", {ADA}), (OWN, "active", {ADA, BEN}), (NORTH, "suspended", set())],
+)
+async def test_a_reinstated_hospitals_referrals_and_notices_continue_at_once(
+    database, monkeypatch, member, status, woken_patients
+):
+    monkeypatch.setattr("consilium.gateway.referrals.collector.REFERRALS_PER_QUERY", 1)
+    for store in (referrals, member_notices):
+        database.prepare(store.SCHEMA)
+    with database.write() as transaction:
+        for patient, peer in ((ADA, NORTH), (BEN, SOUTH)):
+            referral = Referral(patient, REQUEST, "sender", peer, withheld=(REQUEST,))
+            referrals.save(transaction, referral, TOMORROW_MS)
+            member_notices.send(transaction, referral.notice, TOMORROW_MS)
+    await handle(database, identity.STATUS_CHANGED, member, status=status)
+    with database.read() as transaction:
+        due_referrals = due_values(transaction, referrals.REFERRALS, Referral, 1)
+        due_notices = due_values(transaction, member_notices.OUTBOX, member_notices.Notice, 1)
+    assert {referral.patient for referral in due_referrals if not referral.withheld} == woken_patients
+    assert {notice.patient for notice in due_notices} == woken_patients
 
 
 @pytest.mark.parametrize(
@@ -33,29 +70,18 @@ TOMORROW_MS = 86_400_000
         lost_keys.REVIEWED,
         death.VETOED,
         death.REVERSED,
-        identity.STATUS_CHANGED,
     ],
     ids=lambda kind: kind.name,
 )
-async def test_a_waiting_referral_is_requested_again_at_once(database, monkeypatch, kind):
-    async def resume(rpc, kinds, stored):
-        return SimpleNamespace(at=str)
-
-    async def collect(rpc, kinds, bookmark, find, save):
-        assert kind.name in kinds
-        entry = EventAt(Cursor(1, 0), SimpleNamespace(kind=kind.name, subjects=[ADA]))
-        await save(entry, await find(entry))
-
-    monkeypatch.setattr(bookmarked_events, "resume", resume)
-    monkeypatch.setattr(bookmarked_events, "collect", collect)
+async def test_a_waiting_referral_is_requested_again_at_once(database, kind):
     database.prepare(referrals.SCHEMA)
     with database.write() as transaction:
         for patient in (ADA, BEN):
             referral = Referral(patient, REQUEST, "recipient", NORTH, withheld=(REQUEST,), is_waiting=True)
             referrals.save(transaction, referral, TOMORROW_MS)
-    await Collector(SimpleNamespace(rpc=None), IntakeJournal(database), Gate(None), lambda: None).follow()
+    await handle(database, kind, ADA)
     with database.read() as transaction:
-        due_referrals = referrals.due(transaction, 1, 10)
+        due_referrals = due_values(transaction, referrals.REFERRALS, Referral, 1)
     assert [(referral.patient, referral.withheld) for referral in due_referrals] == [(ADA, ())]
 
 
@@ -90,5 +116,5 @@ async def test_an_undone_merge_wakes_the_referrals_of_both_accounts(database, mo
             referrals.save(transaction, referral, TOMORROW_MS)
     await service.undo(merge.number, "They are two people.")
     with database.read() as transaction:
-        due_referrals = referrals.due(transaction, 1, 10)
+        due_referrals = due_values(transaction, referrals.REFERRALS, Referral, 1)
     assert {referral.patient: referral.withheld for referral in due_referrals} == {ADA: (), BEN: ()}

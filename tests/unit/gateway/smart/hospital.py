@@ -321,7 +321,7 @@ async def hospital(database: Database, *, serves: bool = True, **changed: Any) -
             )
         )
         if serves:
-            await enter(running_jobs(JobRunner(smart.jobs)))
+            await enter(running_jobs(JobRunner(job for job in smart.jobs if job.name == "logins.expiry")))
         if serves:
             await enter(serving(smart.routes, bound))
         http = await enter(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))

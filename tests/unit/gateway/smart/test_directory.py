@@ -19,7 +19,7 @@ from consilium.gateway.smart import wiring
 from consilium.gateway.smart.browser_sessions import Asked, BrowserSessions
 from consilium.gateway.smart.clients import PORTAL, Client
 from consilium.gateway.smart.schema import LOGIN_CHECKS
-from consilium.ledger.errors import Refused
+from tests.support.jobs import failed_codes
 from tests.unit.gateway.smart.hospital import BACK, RSA, Provider, hospital, serving, signed
 
 pytestmark = pytest.mark.integration
@@ -85,9 +85,15 @@ async def north(database):
         yield north
 
 
+async def check_logins(smart):
+    for job in smart.jobs:
+        if job.name != "logins.expiry":
+            await job.run_once()
+
+
 async def check_after(north, seconds):
     await north.forward(seconds)
-    await north.smart.login_checks.check_due()
+    await check_logins(north.smart)
 
 
 def roles_of(north):
@@ -177,8 +183,8 @@ async def test_a_login_survives_an_outage_and_is_checked_again_within_a_minute(n
         (429, "slow_down"),
         (200, ""),
     ):
-        with pytest.raises(Refused, match=r"smart\.unreachable"):
-            await check_after(north, 61)
+        await check_after(north, 61)
+        assert failed_codes(north.database) == ["smart.unreachable"]
         assert await north.code_of(tokens["access_token"]) == "ok"
     assert roles_of(north) == ("prescription.pharmacist",)
     north.provider.failure = (400, "invalid_grant")
@@ -189,8 +195,8 @@ async def test_a_login_survives_an_outage_and_is_checked_again_within_a_minute(n
 async def test_a_rotated_token_is_kept_although_the_rest_of_the_check_fails(north):
     tokens = await north.login()
     north.provider.claims = {"sub": "mallory", "groups": ["cn=billing,dc=example"]}
-    with pytest.raises(Refused, match="sub"):
-        await check_after(north, 151)
+    await check_after(north, 151)
+    assert failed_codes(north.database) == ["smart.login_failed"]
     assert roles_of(north) == ("prescription.pharmacist",)
     north.provider.claims = {"groups": ["pharmacy"]}
     await check_after(north, 61)
@@ -226,7 +232,7 @@ async def test_two_gateways_redeem_each_token_once(north):
     tokens = await north.login()
     async with second_gateway(north) as other:
         await north.forward(151)
-        await asyncio.gather(other.login_checks.check_due(), north.smart.login_checks.check_due())
+        await asyncio.gather(check_logins(other), check_logins(north.smart))
     assert north.provider.refresh_count == 1
     assert await north.code_of(tokens["access_token"]) == "ok"
 
@@ -237,5 +243,5 @@ async def test_without_the_setting_nothing_is_checked_and_turning_it_on_ends_tho
         await check_after(north, 600)
         assert (north.provider.refresh_count, await north.code_of(tokens["access_token"])) == (0, "ok")
         async with second_gateway(north) as other:
-            await other.login_checks.check_due()
+            await check_logins(other)
         assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"

@@ -2,9 +2,12 @@
 
 import pytest
 
+from consilium.client.events import Bookmark
 from consilium.client.rpc import Cursor
+from consilium.database.jobs import failed_items
 from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.subscriptions import topics
+from consilium.gateway.subscriptions.event_collector import EventCollector, _Match
 from consilium.gateway.subscriptions.models import ACTIVE, OFF, Subscription
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.schema import SCHEMA, SKIPPED_WITH_JOURNAL, SKIPPED_WITHOUT_JOURNAL
@@ -21,8 +24,16 @@ def subscribe(store, identifier, *filters, patient=None):
     )
 
 
+def queue(store, identifier, height, patient=ADA):
+    """Queue an event as a gateway's follower does."""
+    follower = EventCollector(None, store, None, int, print, list_filters=None).events_job
+    store.database.prepare(failed_items.SCHEMA)
+    item = failed_items.JobItem(follower.name, b"event")
+    follower._advance(Bookmark(Cursor(height, 0)), item, _Match([identifier], patient, b"bundle", 0), None)
+
+
 def notify(store, identifier, height, patient=ADA):
-    store.queue_event(Cursor(height, 0), [identifier], patient, b"bundle", 0)
+    queue(store, identifier, height, patient)
     store.number_event(identifier, store.next_queued(identifier), [(f"Observation/{height}", b"record")])
 
 
@@ -30,7 +41,7 @@ def test_two_gateways_queue_and_number_an_event_once(database):
     gateways = Store(database), Store(database)
     subscribe(gateways[0], "s")
     for store in gateways:
-        store.queue_event(Cursor(2, 0), ["s"], ADA, b"bundle", 0)
+        queue(store, "s", 2)
     event = gateways[0].next_queued("s")
     assert gateways[1].next_queued("s", event.position) is None
     for store in gateways:
