@@ -18,6 +18,7 @@ from typing import Any, Final
 import consilium
 from consilium.appkit.manifest import Application
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import Nature, declare_natures
 
 ENTRY_POINT_GROUP: Final = "consilium.applications"
 BUNDLED_PACKAGE: Final = "consilium.applications"
@@ -54,6 +55,9 @@ def discover() -> dict[str, Plugin]:
         _require_files(plugin)
         plugins[name] = plugin
     _require_separate_stores(plugins)
+    for plugin in plugins.values():
+        declare_natures(Nature.OUTAGE, plugin.manifest.outage_errors)
+        declare_natures(Nature.LATER, plugin.manifest.delay_errors)
     return dict(sorted(plugins.items()))
 
 

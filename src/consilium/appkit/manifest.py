@@ -53,6 +53,8 @@ class Application:
         client: The module that `consilium.sdk.<name>` returns.
         commands: The module whose `app` holds the commands of `consilium <name>`.
         errors: The module whose `REFUSALS` lists the errors that the client raises in addition to the contract's.
+        outage_errors: The application's codes that affect all items of a job, which then pauses.
+        delay_errors: The application's codes after which one item is tried again later. Its other codes are final.
         stores: The application's off-chain data.
         privacy: The module whose `PRIVACY` holds the hooks that erase, export and account for personal data.
         unlinked: The personal data that an erasure cannot find because it names no account, and how long it remains.
@@ -95,6 +97,8 @@ class Application:
     portal: str | None = None
     public_events: tuple[str, ...] = ()
     urgent_events: tuple[str, ...] = ()
+    outage_errors: tuple[str, ...] = ()
+    delay_errors: tuple[str, ...] = ()
     demo: str | None = None
     demo_data: str | None = None
 
@@ -110,6 +114,11 @@ class Application:
                 raise ValueError("`provides` and `uses` must be tuples of hooks, such as (hooks.PAYMENTS,)")
         if self.provides and not self.hooks:
             raise ValueError('`provides` needs the module that implements them, such as hooks="hooks"')
+        for code in (*self.outage_errors, *self.delay_errors):
+            if not code.startswith(f"{self.name}."):
+                raise ValueError(
+                    f"`outage_errors` and `delay_errors` must be tuples of {self.name}'s own codes"
+                )
         for store in self.stores:
             if store.personal and not (store.schema and self.privacy):
                 raise ValueError(

@@ -98,7 +98,12 @@ if TYPE_CHECKING:
     from consilium.client.witnessing.verification import Witnessed, verify_witnessed
     from consilium.contracts import registry
     from consilium.contracts.registry import CONTRACTS, Registry, operation
-    from consilium.runtime.transient_errors import is_permanent_error
+    from consilium.runtime.transient_errors import (
+        is_outage,
+        is_permanent_error,
+        is_transient_error,
+        may_have_committed,
+    )
 else:
     __getattr__ = lazy_exports(__name__)
 
@@ -183,12 +188,15 @@ __all__ = [
     "in_parts",
     "institutions_of",
     "is_erased",
+    "is_outage",
     "is_permanent_error",
+    "is_transient_error",
     "kept_out",
     "lacks_reason",
     "letter_digest",
     "links_of",
     "log_disclosure",
+    "may_have_committed",
     "named_file",
     "new_id",
     "new_key_proof",

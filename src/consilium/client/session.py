@@ -47,6 +47,7 @@ from consilium.ledger.transaction import (
 )
 from consilium.runtime.clock import network_ms
 from consilium.runtime.retry import Retry
+from consilium.runtime.transient_errors import may_have_committed
 
 VALIDITY_MS: Final = VALIDITY_MAX_MS // 2
 """The validity period of a transaction. Half the maximum leaves a margin for a fast clock or an idle chain."""
@@ -280,7 +281,7 @@ class Session:
         try:
             return _require_success(signed, await self.send(signed, certified=certified))
         except Refused as refusal:
-            if isinstance(refusal, RefusedByLedger) or refusal.code.startswith("rpc."):
+            if isinstance(refusal, RefusedByLedger) or may_have_committed(refusal):
                 raise
             admission_error = refusal
         # A node rejects a transaction that has expired or whose key was revoked, but may still know its outcome.

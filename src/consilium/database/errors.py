@@ -3,6 +3,8 @@
 from typing import Final
 
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import may_pass_soon
 
 AREAS: Final = {
     "Merges of patients": {
@@ -124,15 +126,11 @@ AREAS: Final = {
 declare_areas(AREAS)
 
 CODES: Final = frozenset(code for area in AREAS.values() for code in area)
-TRANSIENT: Final = frozenset(
-    (
-        "database.unreachable",
-        "database.locked",
-        "database.lock_lost",
-        "database.denied",
-        "database.pooling",
-        "database.full",
-        "database.wallet_outdated",
-    )
-)
+_OWN_CODES: Final = AREAS["The institution's database"]
+TRANSIENT: Final = frozenset(code for code in _OWN_CODES if may_pass_soon(Refused(code)))
 """The codes after which the same request may succeed later. HTTP servers answer them with 503."""
+
+
+def is_database_failure(refusal: Refused) -> bool:
+    """Return whether the database could not do its work, whether or not that will pass. An erasure is no failure."""
+    return refusal.code in _OWN_CODES and refusal.code != "database.erased"

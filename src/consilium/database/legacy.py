@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from consilium.config.backup_status import RESTORED_FILE
+from consilium.database.errors import CODES
 from consilium.database.schema import IMPORTED_FILES, StoreSchema
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -166,6 +167,6 @@ def _import_errors(path: Path) -> Iterator[None]:
     except (OSError, sqlite3.Error, ValueError, KeyError) as error:
         raise Refused("database.not_migrated", f"{path}: {error}") from error
     except Refused as refusal:
-        if refusal.code.startswith("database.") or refusal.code == "codec.newer_version":
+        if refusal.code in CODES or refusal.code == "codec.newer_version":
             raise
         raise Refused("database.not_migrated", f"{path}: {refusal}") from refusal

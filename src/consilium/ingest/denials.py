@@ -21,7 +21,7 @@ from consilium.contracts.kernel.purposes import covers
 from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE
 from consilium.contracts.people.identity import GUEST, IDENTITIES, KEYS, PATIENT
 from consilium.contracts.people.teams import TEAMS
-from consilium.database import TRANSIENT, Database, people
+from consilium.database import Database, people
 from consilium.database.managed_wallets import CLAIMED, ManagedWallets
 from consilium.ingest.consent.choices import is_denial, read_denial, review_reason
 from consilium.ingest.consent.fhir_import import placeholder_class_map
@@ -80,7 +80,7 @@ class Denials:
                 elif account in merged_accounts:
                     refusals.append(Refused(NOT_APPLIED, NOT_MANAGED))
             except Refused as refusal:
-                if is_outage(refusal):
+                if is_transient_error(refusal):
                     raise
                 refusals.append(refusal)
             # A merge that staff made meanwhile could not see this denial yet.
@@ -96,7 +96,7 @@ class Denials:
             if is_denial(resource):
                 await self.apply(patient, resource)
         except Refused as refusal:
-            if is_outage(refusal):
+            if is_transient_error(refusal):
                 raise
             reason = refusal.detail or refusal.entry.cause
         if not reason:
@@ -231,8 +231,3 @@ def not_applied(patient: bytes, resource: Mapping[str, Any], source: str, reason
         accounts=[patient],
         context={HARM: "high"},
     )
-
-
-def is_outage(refusal: Refused) -> bool:
-    """Return whether a later attempt may apply the denial."""
-    return is_transient_error(refusal) or refusal.code in ("transaction.expired", *TRANSIENT)

@@ -11,6 +11,7 @@ caller may treat a single code differently if it gives the reason, but it keeps 
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterable
 from typing import Final
 
 from consilium.ledger.errors import Refused
@@ -31,14 +32,26 @@ def _entries(nature: Nature, **names_by_area: str) -> dict[str, Nature]:
     return {f"{area}.{name}": nature for area, names in names_by_area.items() for name in names.split()}
 
 
-NATURES: Final[dict[str, Nature]] = {
+_NEEDING_REPAIR: Final = {
     **_entries(
         Nature.OUTAGE,
         chain="contradicted forked",
+        custodian="fork",
+        database="earlier_files foreign missing newer_version not_migrated suspended",
+        rpc="client_outdated forbidden_host too_many_subscriptions unauthorised unsupported_media websocket_needed",
+        transaction="wrong_chain wrong_version",
+        vault="no_client no_room wrong_wallet",
+    ),
+    **_entries(Nature.LATER, custodian="disabled", rpc="remote_error unknown_method"),
+}
+"""The errors that pass only after somebody has reconfigured, upgraded or restored a program."""
+
+NATURES: Final[dict[str, Nature]] = {
+    **_NEEDING_REPAIR,
+    **_entries(
+        Nature.OUTAGE,
         cluster="not_ready",
-        custodian="disabled fork",
-        database="denied earlier_files foreign full lock_lost locked missing newer_version not_migrated pooling "
-        "suspended unreachable wallet_outdated",
+        database="denied full lock_lost locked pooling unreachable wallet_outdated",
         following="busy undecided unreachable",
         gateway="not_logged unreachable",
         identity="key_expired",
@@ -48,12 +61,10 @@ NATURES: Final[dict[str, Nature]] = {
         quota="member_full",
         receiving="cannot_record full stuck",
         recovery="unconfirmed",
-        rpc="behind busy client_outdated forbidden_host shutting_down slow_subscriber timeout "
-        "too_many_subscriptions unauthorised unreachable unsupported_media websocket_needed",
+        rpc="behind busy shutting_down slow_subscriber timeout unreachable",
         smart="suspended",
         store="full io_error locked no_memory no_rights read_only too_many_files",
-        transaction="wrong_chain wrong_version",
-        vault="behind no_client no_room unavailable wrong_wallet",
+        vault="behind unavailable",
     ),
     **_entries(
         Nature.LATER,
@@ -61,6 +72,7 @@ NATURES: Final[dict[str, Nature]] = {
         chain="unknown_height",
         corrections="outdated",
         custodian="incomplete no_conditions no_decision no_share not_ours stale too_few_nodes untold",
+        erasure="contestable",
         gateway="in_progress records_missing too_often worker_lost",
         institutions="unreached",
         invitation="no_answer",
@@ -73,7 +85,7 @@ NATURES: Final[dict[str, Nature]] = {
         receiving="taken_over",
         records="enrolment_suspended epoch_ended",
         review="full",
-        rpc="internal remote_error unknown_method",
+        rpc="internal",
         smart="busy unreachable",
         transaction="duplicate expired postponed too_far_ahead unknown",
         vault="damaged",
@@ -89,6 +101,7 @@ NATURES: Final[dict[str, Nature]] = {
         gateway="bad_request deleted denied drafts_full ended hook_refused key_reused no_format no_permission "
         "not_found not_patched out_of_scope reason_required response_gone stale subscriptions_full "
         "subscriptions_unusable too_costly too_large unauthorised unsupported_media",
+        jobs="behind failing items_failed not_discardable unknown_item",
         notices="undelivered unhandled",
         receiving="unknown_patient unusable",
         rpc="answer_too_large invalid_params invalid_request parse_error request_too_large",
@@ -102,6 +115,12 @@ NATURES: Final[dict[str, Nature]] = {
 NODE_AREAS: Final = frozenset({"custodian", "mempool", "quota", "rpc", "vault"})
 """The prefixes of the errors with which a node fails to serve a call."""
 _OTHER_NODE_CODES: Final = frozenset({"identity.key_expired", "keys.no_online_key", "recovery.unconfirmed"})
+
+
+def declare_natures(nature: Nature, codes: Iterable[str]) -> None:
+    """Add an application's codes to the table. A code that has an entry keeps it."""
+    for code in codes:
+        NATURES.setdefault(code, nature)
 
 
 def nature_of(refusal: Refused) -> Nature:
@@ -122,6 +141,11 @@ def is_outage(refusal: Refused) -> bool:
     return nature_of(refusal) is Nature.OUTAGE
 
 
+def may_pass_soon(refusal: Refused) -> bool:
+    """Return whether a command or a connection should repeat its call. A durable queue waits for longer."""
+    return is_transient_error(refusal) and refusal.code not in _NEEDING_REPAIR
+
+
 def is_node_error(refusal: Refused) -> bool:
     """Return whether a node failed to serve a call. Such an error may be final, but is no decision on access."""
     return refusal.code.partition(".")[0] in NODE_AREAS or refusal.code in _OTHER_NODE_CODES
@@ -133,9 +157,9 @@ def is_permanent_error(refusal: Refused) -> bool:
 
 
 def may_have_committed(refusal: Refused) -> bool:
-    """Return whether the submission of a transaction ended without the node's answer about its outcome.
+    """Return whether a step that submits a transaction failed in a way that leaves its outcome unknown.
 
-    Even a final error counts, because it may come from the wait that follows a successful submission. The caller must
-    find out what happened before it signs the operation again.
+    Even a final error counts, because it may come from the wait for the block, or from the delivery of private data
+    that follows it. The caller must find out what happened before it signs the operation again.
     """
-    return refusal.code.partition(".")[0] == "rpc"
+    return refusal.code.partition(".")[0] in ("institutions", "letters", "rpc", "vault")

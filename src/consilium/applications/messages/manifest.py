@@ -9,6 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli",
     errors="errors",
+    delay_errors=("messages.rate_limited",),
     hooks="hooks",
     provides=(hooks.ANSWER_REFILL, hooks.REFILL_REQUEST),
     stores=(

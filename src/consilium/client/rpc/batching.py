@@ -19,6 +19,7 @@ from consilium.client.rpc.values import BEFORE_ALL, Cursor
 from consilium.ledger.errors import Refused
 from consilium.runtime.batching import Batcher
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.transient_errors import is_outage
 
 CALLS_PER_BATCH: Final = 512
 SHARED_BYTES_MAX: Final = 32 * 1024
@@ -157,7 +158,7 @@ async def _send_combined(
     try:
         results = iter(await send([argument for call_arguments in calls for argument in call_arguments]))
     except Refused as refusal:
-        if len(calls) == 1 or refusal.code in ("rpc.behind", BUSY, "rpc.timeout", "rpc.unreachable"):
+        if len(calls) == 1 or is_outage(refusal):
             return [refusal] * len(calls)
         half = len(calls) // 2
         return [*await _send_combined(send, calls[:half]), *await _send_combined(send, calls[half:])]

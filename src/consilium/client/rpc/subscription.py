@@ -41,6 +41,7 @@ from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
 from consilium.runtime.lazy_exports import lazy_module
 from consilium.runtime.retry import UPPER_HALF, Retry
+from consilium.runtime.transient_errors import is_node_error, may_pass_soon
 
 if TYPE_CHECKING:
     import aiohttp
@@ -52,10 +53,6 @@ SILENCE_S: Final = 2.0
 """The initial timeout per node if there are several. It grows with each round over all of them."""
 RECONNECT: Final = Retry(first_s=0.05, max_s=2.0, jitter=UPPER_HALF)
 CLOSE_TIMEOUT_S: Final = 0.5
-TRANSIENT: Final = frozenset(
-    {"rpc.busy", "rpc.internal", "rpc.shutting_down", "rpc.slow_subscriber", "rpc.timeout"}
-)
-"""The error codes that trigger a reconnect. All others are raised to the application."""
 
 
 async def follow(
@@ -87,7 +84,7 @@ async def follow(
         except ConnectionLost as error:
             reason = f"{error.url}: {error.reason}"
         except Refused as refusal:
-            if refusal.code not in TRANSIENT:
+            if not (is_node_error(refusal) and may_pass_soon(refusal)):
                 raise
             reason = str(refusal)
         if stream.subscription_count > earlier_subscriptions:

@@ -21,6 +21,7 @@ from consilium.gateway.connector.source import Source
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.retry_after import retry_after_s
 from consilium.runtime.retry import Retry
+from consilium.runtime.transient_errors import may_pass_soon
 
 FHIR_JSON: Final = "application/fhir+json"
 RESPONSE_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -38,8 +39,6 @@ GONE: Final[Set[int]] = frozenset({404, 410})
 
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _BUSY: Final = frozenset({429, 503})
-_TRANSIENT_CODES: Final = frozenset({"following.busy", "following.unreachable"})
-"""The error codes that are retried."""
 
 RetryCallback = Callable[[Refused | None, float], None]
 """A callback that receives the error and delay before each retry, and None after recovery."""
@@ -125,7 +124,7 @@ class SourceClient:
                 )
                 break
             except Refused as refusal:
-                if refusal.code not in _TRANSIENT_CODES or attempt.number == self._tries_max:
+                if not may_pass_soon(refusal) or attempt.number == self._tries_max:
                     raise
                 server_errors += isinstance(refusal, InternalServerError)
                 if server_errors == FAILS_MAX:

@@ -40,7 +40,6 @@ from consilium.runtime.transient_errors import is_transient_error
 
 _LOCKS: Final = 1_024
 _KEY: Final = Tag("consilium/messages-delivery/1")
-_RETRYABLE: Final = frozenset({"receiving.full", "records.enrolment_suspended", "review.full", *TRANSIENT})
 _UNKNOWN: Final = "receiving.unknown_patient"
 
 
@@ -123,7 +122,7 @@ class MessageDelivery:
                     batches = await self._enqueue(part_key, part_effects, replay)
                 except Refused as refusal:
                     # One patient's rejection must not cost the other patients of the message their records.
-                    is_final = len(parts) > 1 and not is_retryable(refusal)
+                    is_final = len(parts) > 1 and not is_transient_error(refusal)
                     if not is_final and kind_of(refusal.code) != IDENTITY_CONFLICT:
                         raise
                     if refusal.code != "erasure.erased":
@@ -228,11 +227,6 @@ class MessageDelivery:
                     IngestionBatch(idempotency_key, SOURCE, (effects.patient, *changes))
                 )
             ]
-
-
-def is_retryable(refusal: Refused) -> bool:
-    """Return whether the receiver caused an error, so that the same content may be accepted later."""
-    return refusal.code in _RETRYABLE or is_transient_error(refusal)
 
 
 def message_key(message: Message, header: Header) -> bytes:

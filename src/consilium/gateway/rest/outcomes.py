@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import structlog
 
+from consilium.database.errors import is_database_failure
 from consilium.ledger.catalogue import CatalogueEntry
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_node_error
@@ -121,8 +122,7 @@ def kind_of(refusal: Refused) -> ErrorStatus:
 
 def is_outage(refusal: Refused) -> bool:
     """Return whether an error means that the database cannot be used, or that a restore has suspended the clients."""
-    code = refusal.code
-    return code == "smart.suspended" or (code.startswith("database.") and code != "database.erased")
+    return is_database_failure(refusal) or refusal.code == "smart.suspended"
 
 
 def public_refusal(refusal: Refused) -> Refused:

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from consilium.client.session import Session
-from consilium.gateway.mllp.delivery import DeliveryResult, MessageDelivery, Replay, is_retryable
+from consilium.gateway.mllp.delivery import DeliveryResult, MessageDelivery, Replay
 from consilium.gateway.mllp.header import header_of
 from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
@@ -41,6 +41,7 @@ from consilium.ingest.review.items import Finding, Item
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
 
 SETTLE_TIMEOUT_S: Final = 15.0
 """How long a replay waits for the ledger. The item then stays open, and the next replay reports the result."""
@@ -91,7 +92,7 @@ class Replayer:
         try:
             await replay_format(review_item, base_finding, delivery_result)
         except Refused as refusal:
-            if is_retryable(refusal):
+            if is_transient_error(refusal):
                 raise
             delivery_result.findings.insert(0, findings.rejected(base_finding, refusal))
         problems = [finding for finding in delivery_result.findings if finding.kind != items.MERGE]

@@ -16,9 +16,10 @@ from consilium.gateway.writes.errors import INVALID
 from consilium.gateway.writes.requests import WriteResult
 from consilium.gateway.writes.steps import Step
 from consilium.ingest.consent.choices import is_denial
-from consilium.ingest.denials import NOT_APPLIED, Denials, is_outage
+from consilium.ingest.denials import NOT_APPLIED, Denials
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
 
 LEDGER_WAIT_S: Final = 10.0
 
@@ -70,7 +71,7 @@ async def _completes(work: Awaitable[None]) -> bool:
     except TimeoutError:
         return False
     except Refused as refusal:
-        if not is_outage(refusal):
+        if not is_transient_error(refusal):
             raise HttpError(NOT_APPLIED, refusal.detail or refusal.entry.cause, INVALID) from None
         return False
     return True

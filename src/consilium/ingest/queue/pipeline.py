@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import hashlib
 import secrets
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -40,11 +40,12 @@ from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.batching import Batcher
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.periodic import Tolerance, periodically, until_next_round_s
 from consilium.runtime.threads import own_threads
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_outage, is_transient_error
 
 CONCURRENT_PATIENTS_MAX: Final = 64
 """The number of patients whose records are submitted concurrently, unless the caller of `run` chooses another."""
@@ -75,20 +76,6 @@ REQUEUES_MAX: Final = 8
 HELD_WAIT_S: Final = 60.0
 BATCH_BYTES: Final = 16
 RECORDERS_MAX: Final = 1_000
-_TRANSIENT_CODES: Final = frozenset(
-    {
-        "transaction.expired",
-        # Another process has written to the chart in the meantime, and the retry takes that into account.
-        "corrections.outdated",
-        "records.epoch_ended",
-        "store.full",
-        "store.io_error",
-        "receiving.full",
-        "receiving.taken_over",
-        *database_errors.CODES - {"database.erased"},
-    }
-)
-"""The other errors after which a write waits. A damaged database could not store a review item either."""
 _LOGGED_OUT: Final = frozenset({"identity.key_not_authorised", "identity.session_over", "identity.suspended"})
 """Errors that mean that the recording practitioner's session has ended."""
 _log: Final = structlog.get_logger("gateway")
@@ -99,7 +86,8 @@ StoredSessions = Callable[[bytes], Session | None]
 
 def must_wait(refusal: Refused) -> bool:
     """Return whether a write stays in the queue after an error. Otherwise it moves to the review queue."""
-    return is_transient_error(refusal) or refusal.code in _TRANSIENT_CODES
+    # A damaged database could not store a review item either.
+    return is_transient_error(refusal) or refusal.code == "database.damaged"
 
 
 class Recorders:
@@ -112,17 +100,13 @@ class Recorders:
         self._load_session = load_session
         self._rejected_keys: deque[bytes] = deque(maxlen=RECORDERS_MAX)
         """The keys that the ledger has rejected, although they may still be stored."""
-        self._sessions: OrderedDict[bytes, Session] = OrderedDict()
-        self._recent_identities: set[bytes] = set()
+        self._sessions: BoundedCache[bytes, Session] = BoundedCache(RECORDERS_MAX)
+        self._recent_sessions: BoundedCache[bytes, Session] = BoundedCache(RECORDERS_MAX)
 
     def note(self, session: Session) -> bool:
         """Remember a practitioner's session, and return whether its key is new."""
         previous_session = self._sessions.get(session.identity)
-        self._sessions[session.identity] = session
-        self._sessions.move_to_end(session.identity)
-        self._recent_identities.add(session.identity)
-        while len(self._sessions) > RECORDERS_MAX:
-            self._recent_identities.discard(self._sessions.popitem(last=False)[0])
+        self._sessions[session.identity] = self._recent_sessions[session.identity] = session
         return (
             previous_session is None
             or previous_session.wallet.signing.public != session.wallet.signing.public
@@ -130,10 +114,9 @@ class Recorders:
 
     def take_recent(self, *, include_all: bool = False) -> list[Session]:
         """Return the sessions that were remembered since the last call, or all of them."""
-        recent_identities, self._recent_identities = self._recent_identities, set()
-        return [
-            self._sessions[identity] for identity in (self._sessions if include_all else recent_identities)
-        ]
+        sessions = list((self._sessions if include_all else self._recent_sessions).values())
+        self._recent_sessions.clear()
+        return sessions
 
     async def load_missing(self, identities: Iterable[bytes]) -> None:
         """Load the stored sessions of those practitioners whom this process does not know."""
@@ -150,7 +133,7 @@ class Recorders:
 
     def forget(self, identity: bytes) -> bool:
         """Drop an ended session, and return whether it was cached."""
-        self._recent_identities.discard(identity)
+        self._recent_sessions.pop(identity, None)
         if (session := self._sessions.pop(identity, None)) is not None:
             self._rejected_keys.append(session.wallet.signing.public)
         return session is not None
@@ -487,7 +470,7 @@ class IngestionPipeline:
     def _log_delay(self, event: str, refusal: Refused) -> None:
         """Log a delay, with throttling because one cause usually affects thousands of patients."""
         self._last_delay = monotonic_s(), f"{refusal.code}: {refusal.detail}"
-        if refusal.code in database_errors.TRANSIENT or refusal.code == "database.missing":
+        if database_errors.is_database_failure(refusal) and is_outage(refusal):
             self._stalled_until_s = monotonic_s() + STALLED_FOR_S
         if (suppressed_count := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=suppressed_count)

@@ -19,7 +19,7 @@ from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.transient_errors import is_outage, is_transient_error
 
 RECORDED_IN_ERROR: Final = "recorded-in-error"
 _DONE: Final = frozenset({"erasure.erased", "erasure.id_taken", "erasure.unknown_record"})
@@ -64,7 +64,9 @@ class RecordWithdrawer:
             try:
                 await erasure.carry_out(self._session, erasure_id)
             except Refused as refusal:
-                if is_transient_error(refusal) or refusal.code == "erasure.contestable":
+                if is_outage(refusal):
                     return
+                if is_transient_error(refusal):
+                    continue
                 _log.info("receiving.not_erased", erasure=erasure_id.hex(), code=refusal.code)
             await asyncio.to_thread(self._inbox.unschedule_erasure, erasure_id)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.gateway.mllp.delivery import is_retryable
 from consilium.gateway.rest.outcomes import kind_of
 from consilium.ingest.queue.api import Change, QueuedBatchStatus
 from consilium.ingest.queue.pipeline import background_recording, must_wait
@@ -50,7 +49,7 @@ def test_every_error_of_a_node_has_a_decision():
 @pytest.mark.parametrize("code", sorted(WAITING | FINAL))
 def test_the_queue_and_the_listener_agree_on_each_error_of_a_node(code):
     refusal = Refused(code)
-    assert {is_transient_error(refusal), must_wait(refusal), is_retryable(refusal)} == {code in WAITING}
+    assert {is_transient_error(refusal), must_wait(refusal)} == {code in WAITING}
     assert kind_of(refusal) == kind_of(Refused("rpc.unreachable")), "the HTTP client is not at fault"
 
 

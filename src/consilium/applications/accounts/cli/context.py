@@ -35,6 +35,7 @@ from consilium.client import (
     SECRET_MODE,
     Committed,
     Session,
+    may_have_committed,
     private_folder,
     read_bounded,
     require_linkable,
@@ -115,7 +116,7 @@ class PaymentService:
                 self._session, key_json, perform, saved_values, however_late=however_late
             )
         except Refused as refusal:
-            if refusal.code.startswith("rpc."):
+            if may_have_committed(refusal):
                 self._report.note(
                     "It is not yet known whether the transaction committed. Repeat the same command: it "
                     "takes effect only once."

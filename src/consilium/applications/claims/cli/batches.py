@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeVar
 from consilium.appkit import Answer, ExitStatus
 from consilium.applications.claims.cli.tables import Json, table
 from consilium.applications.claims.formats.input_items import InputItems, Part
-from consilium.client import is_permanent_error
+from consilium.client import is_outage
 from consilium.ledger.api import Refused
 
 CONCURRENT_ITEMS_MAX: Final = 64
@@ -46,18 +46,18 @@ async def run_each(
     for index, item in enumerate(items):
         indexes_by_key[group_key(item)].append(index)
     outcomes_by_index: dict[int, ItemOutcome] = {}
-    rpc_errors: list[Refused] = []
+    outages: list[Refused] = []
 
     async def run_in_sequence(indexes: Sequence[int]) -> None:
         for index in indexes:
             async with semaphore:
                 try:
-                    if rpc_errors:
-                        raise rpc_errors[0]
+                    if outages:
+                        raise outages[0]
                     outcomes_by_index[index] = await process(items[index])
                 except Refused as refusal:
-                    if refusal.code.startswith("rpc.") and not is_permanent_error(refusal):
-                        rpc_errors.append(refusal)
+                    if is_outage(refusal):
+                        outages.append(refusal)
                     outcomes_by_index[index] = ItemOutcome(label_of(items[index]), "", {}, refusal=refusal)
 
     await asyncio.gather(*map(run_in_sequence, indexes_by_key.values()))

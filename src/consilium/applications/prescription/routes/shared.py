@@ -16,14 +16,12 @@ from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
-from consilium.client import is_erased, is_permanent_error
+from consilium.client import is_erased, is_transient_error
 from consilium.formats import strict
 from consilium.ledger.api import Refused
 
 LOCKS: Final = 64
 LOCK_TIMEOUT_S: Final = 30.0
-_TRANSIENT: Final = frozenset({"database", "rpc", "gateway.unreachable", "receiving.full"})
-"""The error codes and code prefixes after which a retry can succeed."""
 
 Handler = Callable[[Context, Request], Awaitable[Any]]
 
@@ -121,8 +119,7 @@ async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]
     try:
         await context.file(*resources)
     except Refused as refusal:
-        is_final = is_permanent_error(refusal) or refusal.code == "database.erased"
-        if not is_final and not _TRANSIENT.isdisjoint((refusal.code, refusal.code.partition(".")[0])):
+        if is_transient_error(refusal):
             raise
         strict.note(
             f"The operation succeeded, but the chart rejected its entry: {refusal.code}: {refusal.words}"

@@ -29,7 +29,7 @@ from consilium.applications.supply.workflows.event_inputs import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
 from consilium.applications.supply.workflows.verify import check_scanner_faults
-from consilium.client import Session
+from consilium.client import Session, may_have_committed
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
 
@@ -171,7 +171,7 @@ async def record(session: Session, inventory_database: InventoryDatabase, *event
         outcomes = await capture.Recorder(session, inventory_database).record(events)
     except Refused as refusal:
         if not (
-            refusal.code.startswith("rpc.")
+            may_have_committed(refusal)
             or await inventory_database.pending_transaction()
             or await inventory_database.letters()
         ):

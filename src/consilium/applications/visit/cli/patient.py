@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 
 from consilium.appkit import (
     Answer,
@@ -35,12 +35,9 @@ from consilium.applications.visit.client import Letter, VisitDetails
 from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_note import NAME_CHARS_MAX
 from consilium.applications.visit.model.booking_token import BookingToken
-from consilium.client import Committed, Session, Wallet
+from consilium.client import Committed, Session, Wallet, may_have_committed
 from consilium.contracts.api import DAY_MS, identity
 from consilium.ledger.api import Refused
-
-UNKNOWN_OUTCOME_PREFIXES: Final = ("institutions.", "letters.", "rpc.", "vault.")
-"""Prefixes of errors after which it is unknown whether the booking succeeded."""
 
 app = group()
 
@@ -201,7 +198,7 @@ async def book(
     try:
         await client.book(session, listing, slot, booking_note, region=region, voucher=voucher, own=token)
     except Refused as refusal:
-        if not refusal.code.startswith(UNKNOWN_OUTCOME_PREFIXES):
+        if not may_have_committed(refusal):
             report.stands({})
         raise
     return await _booking_confirmation(session, token)

@@ -28,6 +28,7 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import FoundingCard
 from consilium.node.membership.invitations import joining_node
 from consilium.node.membership.invitations.invitation import read_invitation
+from consilium.runtime.transient_errors import is_node_error
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +176,7 @@ def connect(run: Run) -> None:
     try:
         status = asyncio.run(target(str(run.folder)).status())
     except Refused as refusal:
-        if not refusal.code.startswith("rpc."):
+        if not is_node_error(refusal):
             raise
         return run.wait("node", stopped_text)
     if not status["healthy"] or not status["height"]:

@@ -57,6 +57,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Transaction, Verified
 from consilium.runtime.retry import Retry
+from consilium.runtime.transient_errors import is_outage, may_pass_soon
 
 FILE_BYTES_MAX: Final = 60 * 1024**3
 """The largest file. After encryption and padding it still fits the vaults' `STREAM_BYTES_MAX`."""
@@ -293,7 +294,7 @@ async def _upload(rpc: RpcClient, digest: bytes, staged_file: StagedFile, progre
                 rpc.tls,
             )
         except Refused as refusal:
-            if refusal.code not in ("rpc.unreachable", "rpc.timeout", "rpc.busy") or failures == ATTEMPTS_MAX:
+            if not (is_outage(refusal) and may_pass_soon(refusal)) or failures == ATTEMPTS_MAX:
                 raise
             await asyncio.sleep(BACKOFF.delay_s(failures + 1))
 

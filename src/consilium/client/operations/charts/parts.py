@@ -21,10 +21,10 @@ from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.session import Session
 from consilium.contracts.records.records import RECORDS
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_outage
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
 _NARRATIVE_URL: Final = re.compile(r"""(?:src|href)=["']([^"']+)""")
-_OUTAGES: Final = ("rpc.", "custodian.stale", "vault.behind", "vault.unavailable")
 
 
 class ErasureParts(NamedTuple):
@@ -247,9 +247,12 @@ class _Chart:
             self._ids_by_name.setdefault(name, set()).add(record_id)
 
     def _note_failure(self, record_id: bytes | None, refusal: Refused) -> None:
-        if refusal.code.startswith(_OUTAGES) or (
-            self.fails_without_quota and refusal.code.startswith("quota.")
-        ):
+        # A quota must not prevent an erasure.
+        if refusal.code in ("quota.member_full", "quota.patient_full"):
+            if self.fails_without_quota:
+                raise refusal
+        # A lagging or failing custodian still has the record, so its parts must not be left out.
+        elif is_outage(refusal) or refusal.code in ("custodian.stale", "rpc.internal"):
             raise refusal
         if record_id and refusal.code == "vault.oversized":
             self.links[record_id] = _Links()
