@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import sqlalchemy as sa
+import structlog
 
 from consilium.database import DatabaseTransaction
 from consilium.database.jobs import ItemId, WorkQueue, for_each
@@ -19,6 +20,7 @@ from consilium.gateway.smart.provider import OpenIdProvider
 from consilium.gateway.smart.schema import GRANTS, LOGIN_CHECKS
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import CHECK_INTERVAL_MS, Grant, ProviderToken, Store, lookup
+from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import BackgroundJob, Periodic
 from consilium.runtime.periodic import Pause
 from consilium.runtime.retry import Retry
@@ -27,6 +29,8 @@ RETRY_MS: Final = 60_000
 """The time after which a failed check is due again."""
 CHECK_TIMEOUT_S: Final = 50.0
 CONCURRENT_CHECKS_MAX: Final = 32
+
+_log = structlog.get_logger("gateway")
 
 
 class LoginChecks:
@@ -82,7 +86,13 @@ class LoginChecks:
     async def _check(self, login: tuple[Grant, ProviderToken] | None) -> None:
         if login is None:
             return
-        grant, token = login
+        try:
+            await self._redeem(*login)
+        except Refused as refusal:
+            _log.warning("gateway.login_check_failed", code=refusal.code, detail=refusal.detail)
+            raise
+
+    async def _redeem(self, grant: Grant, token: ProviderToken) -> None:
         # A token must never be sent to another provider than the one that issued it.
         is_own = token.issuer == self._provider.issuer
         response = await self._provider.refresh(token.refresh_token) if is_own else None

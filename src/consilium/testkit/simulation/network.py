@@ -166,6 +166,12 @@ class Institution:
         self.gateway = self._start("gateway", main)
         await self._wait_for_port(self.gateway, self.gateway_port)
 
+    async def restart_gateway(self) -> None:
+        """Stop the gateway in good order, and start it again. This is no fault, so no answer may change."""
+        if self.gateway is not None:
+            await self.gateway.stop()
+        await self.start_gateway()
+
     async def stop(self) -> None:
         """Stop the gateway and then the node in good order."""
         for process in (self.gateway, self.node):

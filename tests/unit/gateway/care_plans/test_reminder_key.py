@@ -5,12 +5,16 @@ from unittest import mock
 
 import pytest
 
+from consilium.client.operations.identity import identity
 from consilium.database import care_plans
 from consilium.database.jobs.status_reports import reporting_job
 from consilium.gateway.care_plans import progress_routes, reminder_key, reminders
 from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import JobProgress, JobRunner
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import empty_network
 from tests.unit.gateway.care_plans.clinic import ADA, GUARDIAN, clinic as clinic
+from tests.unit.node.custody.local_reads.test_service import Clinic
 
 
 @pytest.fixture
@@ -63,3 +67,17 @@ async def test_a_gateway_claims_no_reminder_until_it_has_the_nodes_key(clinic, n
         assert [await recipients.get(), await recipients.get()] == [ADA, GUARDIAN]
         job.cancel()
     assert node_read.await_count == 3
+
+
+async def test_the_node_tells_its_own_key_from_another_without_logging_a_read(monkeypatch):
+    async with empty_network() as network:
+        other_wallet = wallet_of("gateway")
+        await identity.add_key(network.north, other_wallet)
+        await network.tick()
+        node = Clinic(network, b"")
+        node.serve(monkeypatch, "readings.page")
+        assert await reminder_key.has_node_key(network.north)
+        assert not await reminder_key.has_node_key(
+            network.session(other_wallet.speaking_for(network.north.identity))
+        )
+        assert node.desk.log.count == 0

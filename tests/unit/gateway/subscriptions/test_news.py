@@ -13,6 +13,8 @@ from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import PREFIX, Drafts
 from consilium.gateway.subscriptions import sender, topics
 from consilium.gateway.subscriptions.store import Store
+from consilium.ledger.errors import Refused
+from tests.support.jobs import failed_codes
 from tests.unit.gateway.endpoints import CLINIC, PATIENT, chart_of, written_of
 from tests.unit.gateway.stored import stored_bytes
 from tests.unit.gateway.subscriptions.desk import END_S, FakeLedger, FakeRpc, desk, hook, said
@@ -160,6 +162,32 @@ async def test_an_event_stays_queued_while_the_ledger_is_unavailable(
         assert one.hook.got.qsize() == 1
         one.ledger.is_away = False
         assert len((await one.hook.next())["events"]) == 1
+
+
+@pytest.mark.parametrize("error", [KeyError("bug"), Refused("vault.deleted")], ids=["bug", "final error"])
+async def test_a_failing_subscription_is_stored_and_stops_no_other(database, monkeypatch, error) -> None:
+    monkeypatch.setattr(sender, "OUTAGE_RETRY_S", 0.01)
+    async with desk(database, monkeypatch) as one:
+        broken, working = [await one.until(await one.subscribe(), "active") for _ in range(2)]
+        evaluator, broken_ids = one.parts._sender._evaluator, {broken["id"]}
+        process = evaluator.process
+
+        async def fail_if_broken(subscription, *arguments):
+            if subscription.id in broken_ids:
+                raise error
+            await process(subscription, *arguments)
+
+        async def until_failures(codes):
+            while failed_codes(database) != codes:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+
+        monkeypatch.setattr(evaluator, "process", fail_if_broken)
+        await one.happens(one.record(1))
+        assert working["id"] in str((await one.hook.next())["subscription"])
+        await until_failures([getattr(error, "code", "KeyError")])
+        broken_ids.clear()
+        assert broken["id"] in str((await one.hook.next())["subscription"])
+        await until_failures([])
 
 
 async def test_a_filter_selects_events_like_a_search(database, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -73,6 +73,24 @@ class Restart(Action, frozen=True):
         await world.network.heal()
 
 
+class RestartGateway(Action, frozen=True):
+    """{member} restarts its gateway, which forgets everything that it has cached."""
+
+    weight = 2
+    is_interruptible = False
+    member: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        require(not world.network.faults)
+        return cls(pick(rng, [member for member in world.members if world.institution(member).has_gateway]))
+
+    async def run(self, world: World) -> None:
+        institution = world.institution(self.member)
+        require(not world.network.faults and institution.has_gateway)
+        await institution.restart_gateway()
+
+
 class Bounce(Action, frozen=True):
     """The node of {member} crashes and starts again, and nobody waits until it has caught up."""
 

@@ -1,0 +1,250 @@
+"""Two waiting items for each of the gateway's jobs that works through items.
+
+Each case stores its items as the product does, and returns a function that counts those that are still unfinished.
+"""
+
+from types import SimpleNamespace
+from unittest import mock
+
+import sqlalchemy as sa
+
+from consilium.appkit import filing
+from consilium.appkit.task_feed import StaffTask
+from consilium.client.rpc import Cursor, EventAt
+from consilium.contracts.access import consent
+from consilium.contracts.records import records
+from consilium.database import care_plans, chart_entries, following, imaging, inbox, member_notices, referrals
+from consilium.database.member_notices import Notice
+from consilium.gateway.core.subscribers import Subscriber
+from consilium.gateway.dicomweb.routes import DicomWeb
+from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.inbox import receipts
+from consilium.gateway.shared import notice_delivery
+from consilium.gateway.smart.browser_sessions import BrowserSessions
+from consilium.gateway.smart.schema import GRANTS, LOGIN_CHECKS
+from consilium.gateway.subscriptions import schema as subscriptions, topics
+from consilium.gateway.subscriptions.models import ACTIVE, Subscription
+from consilium.gateway.subscriptions.requests import Asked
+from consilium.gateway.subscriptions.store import Store
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ledger import codec
+from consilium.ledger.execution import Event
+
+PATIENTS = (b"a" * 16, b"b" * 16)
+MEMBER, RECORD = b"m" * 16, b"r" * 16
+CASES = {}
+
+
+def case(name):
+    return lambda seed: CASES.setdefault(name, seed)
+
+
+def store_each(site, store, value_of, *arguments):
+    with site.database.write() as transaction:
+        for patient in PATIENTS:
+            store(transaction, value_of(patient), *arguments)
+
+
+def counter(site, table, *conditions):
+    def count():
+        with site.database.read() as transaction:
+            return transaction.execute(
+                sa.select(sa.func.count()).select_from(table).where(*conditions)
+            ).scalar()
+
+    return count
+
+
+def missing(count):
+    return lambda: len(PATIENTS) - count()
+
+
+def publish(site, kind, data=b""):
+    """Give the followers one event for each patient. The network in memory has no event stream."""
+    events = [
+        EventAt(
+            Cursor(1_000 + number, 0), Event(kind.name, [patient, MEMBER], bytes(32), 0, site.now_ms(), data)
+        )
+        for number, patient in enumerate(PATIENTS)
+    ]
+    for job in site.jobs:
+        job.starts_now = False
+        job.rpc = SimpleNamespace(
+            status=mock.AsyncMock(return_value={}),
+            certified_height=mock.AsyncMock(return_value=1_001),
+            events=mock.AsyncMock(
+                side_effect=lambda after, *_: [entry for entry in events if entry.cursor > after]
+            ),
+        )
+
+
+def subscribe(site, topic):
+    settings = Asked(topic.url, "https://hook.example/")
+    subscriber = Subscriber(MEMBER, "app", None)
+    Store(site.database).add(Subscription("s", subscriber, settings, ACTIVE, "", str(Cursor(0, 0))))
+    return missing(counter(site, subscriptions.QUEUE))
+
+
+@case("inbox.events")
+async def _inbox_events(site):
+    store_each(
+        site, following.start, lambda patient: following.Follower(patient, "order", "order", site.now_ms())
+    )
+    publish(site, records.COMPLETED, codec.encode(records.Completed(RECORD, 1)))
+    return missing(counter(site, inbox.CHECKS))
+
+
+@case("inbox.checks")
+async def _inbox_checks(site):
+    store_each(site, inbox.queue_check, lambda patient: inbox.Check(patient, "erasure", site.now_ms()))
+    return counter(site, inbox.CHECKS)
+
+
+@case("inbox.deadlines")
+async def _inbox_deadlines(site):
+    def overdue_order(patient):
+        return inbox.Item(patient, "due", "overdue-order", (inbox.Part("K"),), due_ms=site.now_ms())
+
+    store_each(site, inbox.add, overdue_order, site.now_ms() - 1)
+    return counter(site, inbox.ITEMS, inbox.ITEMS.c.state == "waiting")
+
+
+@case("referrals.events")
+async def _referral_events(site):
+    store_each(site, referrals.save, lambda patient: referrals.Referral(patient, RECORD, "sender", MEMBER), 9)
+    publish(site, consent.GRANTED)
+    return counter(site, referrals.REFERRALS, referrals.REFERRALS.c.due_ms > 0)
+
+
+@case("referrals.notices")
+async def _referral_notices(site):
+    store_each(site, member_notices.receive, lambda patient: Notice(MEMBER, "referral", patient, RECORD), 0)
+    return missing(counter(site, referrals.REFERRALS))
+
+
+@case("referrals.refresh")
+async def _referral_refresh(site):
+    """The ledger has never had these requests, so the job deletes their referrals."""
+    store_each(site, referrals.wake, lambda patient: referrals.Referral(patient, RECORD, "sender", MEMBER))
+    return counter(site, referrals.REFERRALS)
+
+
+@case("notices.delivery")
+async def _notice_delivery(site):
+    site.monkeypatch.setattr(notice_delivery.patient_requests, "send", mock.AsyncMock())
+    store_each(
+        site, member_notices.send, lambda patient: Notice(MEMBER, "referral", patient, RECORD), site.now_ms()
+    )
+    return counter(site, member_notices.OUTBOX)
+
+
+@case("notices.expiry")
+async def _notice_expiry(site):
+    store_each(
+        site, member_notices.receive, lambda patient: Notice(MEMBER, receipts.STORED, patient, RECORD), 0
+    )
+    return counter(site, member_notices.RECEIVED)
+
+
+@case("subscriptions.events")
+async def _subscription_events(site):
+    publish(site, records.COMPLETED, codec.encode(records.Completed(RECORD, 1)))
+    return subscribe(site, topics.RECORD)
+
+
+@case("subscriptions.tasks")
+async def _subscription_tasks(site):
+    def feed_of(patient):
+        task = StaffTask(1, RECORD, patient, {})
+        return SimpleNamespace(after=mock.AsyncMock(side_effect=lambda _, position: [task][position:]))
+
+    for job in site.jobs:
+        job.work.__self__._feeds = {patient.hex(): feed_of(patient) for patient in PATIENTS}
+    return subscribe(site, topics.TASK)
+
+
+@case("care_plans.reminders")
+async def _reminders(site):
+    """Both patients have died, so the job looks again in a month."""
+    site.jobs = [job.queue for job in site.jobs]
+    site.monkeypatch.setattr("consilium.appkit.deaths.has_died", mock.AsyncMock(return_value=True))
+    for patient in PATIENTS:
+        care_plans.change(site.database, patient, site.now_ms(), has_plan=True)
+    return counter(site, care_plans.PATIENTS, care_plans.PATIENTS.c.check_ms < site.now_ms() + 86_400_000)
+
+
+@case("filing.releases")
+async def _filing(site):
+    for patient in PATIENTS:
+        pulse = {"resourceType": "Observation", "id": "pulse", "status": "final", "code": {"text": "Pulse"}}
+        await filing.file(
+            site.database, "example", pulse | {"subject": {"reference": f"Patient/{patient.hex()}"}}
+        )
+    return counter(site, chart_entries.WAITING)
+
+
+@case("images.recording")
+async def _images(site):
+    """A test double for the recorder takes the files."""
+    store = imaging.ImagingStore(site.database)
+    for patient in PATIENTS:
+        part = imaging.Part(patient, patient, "1.2.3", frozenset(), has_documents=False)
+        store.save(part, {})
+        store.add_waiting(part, {"1.2.3.4": [b"image"]}, 0)
+    handlers = mock.Mock()
+    handlers.studies.recorder.record_waiting = lambda part: site.database.run(store.forget, part)
+    site.monkeypatch.setattr(DicomWeb, "_load", lambda self: handlers)
+    return counter(site, imaging.WAITING)
+
+
+def with_test_double(site, owner, step_name):
+    """Replace a step with one that only commits a transaction. Return the set of the items that wait for it."""
+    waiting = set(PATIENTS)
+
+    async def step(_, patient):
+        with site.database.write():
+            pass
+        waiting.discard(patient)
+
+    site.monkeypatch.setattr(owner, step_name, step)
+    return waiting
+
+
+@case("patient_index.backfill")
+async def _backfill(site):
+    waiting, patient_ref = with_test_double(site, IndexBackfill, "_index"), site.database.patient_ref
+    site.monkeypatch.setattr(
+        IntakeJournal,
+        "unindexed",
+        lambda _, after, limit: [one for one in waiting if patient_ref(one) > after],
+    )
+    return lambda: len(waiting)
+
+
+@case("logins.expiry")
+async def _browser_keys(site):
+    waiting, revoke = with_test_double(site, BrowserSessions, "_revoke"), BrowserSessions._revoke
+    site.monkeypatch.setattr(BrowserSessions, "_revoke", lambda self, keys: revoke(self, keys[0].key))
+    site.monkeypatch.setattr(
+        BrowserSessions, "_load_browser_keys", lambda *_: [SimpleNamespace(key=key) for key in waiting]
+    )
+    return lambda: len(waiting)
+
+
+@case("logins.unchecked")
+async def _unchecked_logins(site):
+    for _ in PATIENTS:
+        await site.north.login()
+    with site.database.write() as transaction:
+        transaction.execute(LOGIN_CHECKS.delete())
+    return counter(site, GRANTS)
+
+
+@case("logins.checks")
+async def _login_checks(site):
+    """The provider has disabled the user of both logins."""
+    for _ in PATIENTS:
+        await site.north.login()
+    site.north.provider.failure = (400, "invalid_grant")
+    await site.north.forward(151)
+    return counter(site, GRANTS)
