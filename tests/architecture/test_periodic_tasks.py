@@ -23,6 +23,7 @@ EXCEPTIONS = {
         "runtime/logging/writer.py:_run",
     ),
     "An event starts each round, and the time limit is only a fallback or a pause between attempts.": (
+        "database/jobs/work_queue.py:run",
         "gateway/app/recorder_process.py:_report",
         "gateway/app/recorder_supervisor.py:_send",
         "gateway/subscriptions/sender.py:run",

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 import pytest
+from structlog.testing import capture_logs
 
 from consilium.config.sections.gateway import GatewaySection
 from consilium.database import Database
@@ -70,6 +71,12 @@ async def declared_jobs(north, folder):
     ):
         await server.serve(*arguments, None, None, None)
     return {job.name: job for job in run_jobs.call_args.args[0].jobs}
+
+
+@pytest.fixture(autouse=True)
+def _no_rendered_tracebacks():
+    with capture_logs():
+        yield
 
 
 @pytest.fixture
