@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from cachetools import LRUCache, TTLCache
+from cachetools import Cache, LRUCache, TTLCache
 
 from consilium.runtime.clock import monotonic_s
 
@@ -32,6 +32,11 @@ class BoundedCache(LRUCache[_K, _V]):
             super().__setitem__(key, value)
         else:
             self.pop(key, None)
+
+    def discard_if(self, is_affected: Callable[[_K, _V], bool]) -> None:
+        """Remove the entries that match. This does not count as a use of the others."""
+        for key in [key for key in self if is_affected(key, Cache.__getitem__(self, key))]:
+            del self[key]
 
 
 class ExpiringCache(TTLCache[_K, _V]):

@@ -1,8 +1,8 @@
 """Cache access decisions, each with the parties on which it depends and the period in which it holds.
 
 For example, a decision lets a doctor read a chart under a guardian's grant. It names the doctor, the patient and the
-guardian. If the guardian is dismissed, `close_of(guardian)` evicts it. If that happens while the decision is being
-computed, the cache does not store it:
+guardian. If the guardian is dismissed, `evict_everywhere(guardian)` evicts it. If that happens while the decision is
+being computed, the cache does not store it:
 
     with cache.computing() as computation:
         decision = await decide()
@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from typing import Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+from weakref import WeakSet
 
 from consilium.runtime.cache import BoundedCache
 
@@ -99,6 +100,7 @@ class DecisionCache(Generic[_K, _V]):
         self._clock_ms = clock_ms
         self._decisions: _IndexedDecisions[_K, _V] = _IndexedDecisions(entries_max)
         self._computations = Computations()
+        _caches.add(self)
 
     def get(self, key: _K) -> _V | None:
         """Return a decision that holds now, or None."""
@@ -119,10 +121,6 @@ class DecisionCache(Generic[_K, _V]):
         if computation.is_valid_for(decision.parties):
             self._decisions[key] = decision
 
-    def discard(self, key: _K) -> None:
-        """Evict one decision, if the cache has it."""
-        self._decisions.pop(key, None)
-
     def close_of(self, party: bytes) -> None:
         """Evict the decisions that depend on a party, including those that are being computed."""
         self._computations.close_of(party)
@@ -133,3 +131,16 @@ class DecisionCache(Generic[_K, _V]):
         """Evict all decisions, including those that are being computed."""
         self._computations.close_all()
         self._decisions = _IndexedDecisions(self._entries_max)
+
+
+_caches: Final[WeakSet[DecisionCache[Any, Any]]] = WeakSet()
+"""Every cache registers itself here, so that no wiring can leave one out of an eviction."""
+
+
+def evict_everywhere(party: bytes | None) -> None:
+    """Evict a party's decisions from every `DecisionCache` of this process. None evicts all decisions."""
+    for cache in _caches:
+        if party is None:
+            cache.close_all()
+        else:
+            cache.close_of(party)

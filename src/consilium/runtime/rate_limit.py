@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from typing import Final, Protocol
 
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import monotonic_s
 
 MINUTE_MS: Final = 60_000
@@ -27,18 +27,13 @@ class _LocalBuckets:
     """Stores only the hash of a key, so a long key costs no more memory than a short one."""
 
     def __init__(self) -> None:
-        self._buckets: OrderedDict[int, tuple[float, float]] = OrderedDict()
-        """The most recently used key is last."""
+        self._buckets: BoundedCache[int, tuple[float, float]] = BoundedCache(KEYS_MAX)
 
     def get(self, key: Hashable) -> tuple[float, float] | None:
         return self._buckets.get(hash(key))
 
     def put(self, key: Hashable, tokens: float, at_ms: float) -> None:
-        key_hash = hash(key)
-        self._buckets[key_hash] = tokens, at_ms
-        self._buckets.move_to_end(key_hash)
-        if len(self._buckets) > KEYS_MAX:
-            self._buckets.popitem(last=False)
+        self._buckets[hash(key)] = tokens, at_ms
 
 
 _shared_buckets: Buckets | None = None

@@ -35,3 +35,12 @@ async def test_an_entry_expires_by_the_time_of_the_event_loop() -> None:
     assert cache.get("first") == 1
     await asyncio.sleep(2)
     assert cache.get("first") is None
+
+
+def test_discarding_some_entries_keeps_the_order_of_the_others() -> None:
+    cache: BoundedCache[str, int] = BoundedCache(3)
+    cache.update(first=1, second=2, third=3)
+    assert cache["first"] == 1
+    cache.discard_if(lambda _, number: number == 3)
+    cache.update(fourth=4, fifth=5)
+    assert set(cache) == {"first", "fourth", "fifth"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.runtime.decision_cache import DecisionCache
+from consilium.runtime.decision_cache import DecisionCache, evict_everywhere
 
 DOCTOR, PATIENT, GUARDIAN = b"doctor", b"patient", b"guardian"
 
@@ -55,3 +55,14 @@ def test_a_party_can_be_evicted_after_the_full_cache_has_dropped_its_decision() 
     _put(cache, "file", DOCTOR)
     cache.close_of(GUARDIAN)
     assert [cache.get("chart"), cache.get("file")] == [None, True]
+
+
+def test_one_call_reaches_every_cache_of_the_process() -> None:
+    caches: list[DecisionCache[str, bool]] = [DecisionCache(10, lambda: 100) for _ in range(2)]
+    for cache in caches:
+        _put(cache, "chart", GUARDIAN)
+        _put(cache, "other", DOCTOR)
+    evict_everywhere(GUARDIAN)
+    assert [(cache.get("chart"), cache.get("other")) for cache in caches] == [(None, True)] * 2
+    evict_everywhere(None)
+    assert [cache.get("other") for cache in caches] == [None, None]

@@ -1,7 +1,8 @@
 """The in-memory cache of open charts, each valid until its access decisions expire.
 
 Concurrent requests share one read (`records`). Requests do not extend a chart's lifetime (`polling`). A chart is
-evicted as soon as an event may have ended one of its decisions (`watcher`).
+evicted as soon as an event may have ended one of its decisions (`watcher`), and when a block begins or ends
+(`scheduled_changes`). Each eviction by an event also reaches the listeners and every `DecisionCache`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Final, Protocol
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.rpc import RpcClient
+from consilium.contracts.access.access import RELEASE_WINDOW_MS
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.charts.links import active_links
@@ -28,6 +30,7 @@ from consilium.gateway.gate.token_limits import (
     require_patient,
 )
 from consilium.ledger.errors import Refused
+from consilium.runtime.decision_cache import Computations, evict_everywhere
 from consilium.runtime.retry import Retry
 from consilium.runtime.shared_lookups import wait_shared
 from consilium.runtime.transient_errors import is_node_error
@@ -75,7 +78,8 @@ class EvictionListener(Protocol):
     def close_of(self, ledger_id: bytes, *, erased: bool) -> None:
         """Discard other institutions' records that involve a patient, reader or institution.
 
-        If `erased` is true, discard all of that patient's records.
+        If `erased` is true, discard all of that patient's records. A listener need not know grantors, because
+        `OpenCharts` also passes the patients for whom a grantor has acted.
         """
         ...
 
@@ -121,8 +125,11 @@ class OpenCharts:
         """Receives each link to another account that is found in a chart."""
         self.is_receiving_events = True
         """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
-        self._eviction_counts: Counter[bytes] = Counter()
-        """Counts evictions by patient, reader, institution or grantor during reads, to detect races."""
+        self._computations = Computations()
+        self._grants: dict[tuple[bytes, bytes], int] = {}
+        """Each grantor with a patient for whom they have acted, and the time until which a listener may hold data under
+        that grant. A listener's data can outlive the chart from which it came.
+        """
 
     # --- opening ----------------------------------------------------------------------------------------------------
 
@@ -240,8 +247,6 @@ class OpenCharts:
         del self._open_tasks[key]
         self._partial_opens.pop(key, None)
         self._outdated_keys.discard(key)
-        if not self._open_tasks:
-            self._eviction_counts.clear()
 
     async def _open(
         self, requester: FhirRequester, patient: bytes, key: _Key, permitted_only: bool
@@ -250,26 +255,26 @@ class OpenCharts:
         try:
             institution = (await session.identity_of(session.identity)).sponsor or session.identity
             async for _ in OPEN_RETRY.schedule():
-                # Copy every count, because only the read reveals the grantors.
-                earlier_counts = self._eviction_counts.copy()
                 cached_chart = self._get_cached(key)
-                try:
-                    read_chart = await self._read(
-                        requester,
-                        patient,
-                        institution,
-                        cached_chart.read if cached_chart else None,
-                        permitted_only,
-                    )
-                except Refused as refusal:
-                    if refusal.code not in ENDED:
-                        raise
-                    continue  # A custodian saw the revocation first, so request a new decision.
-                for link in await active_links(session, read_chart.chart):
-                    if self.on_link is not None:
-                        await self.on_link(link)
-                parties = (patient, session.identity, institution, *read_chart.scope.grantors)
-                if all(earlier_counts[party] == self._eviction_counts[party] for party in parties):
+                with self._computations.begin() as computation:
+                    try:
+                        read_chart = await self._read(
+                            requester,
+                            patient,
+                            institution,
+                            cached_chart.read if cached_chart else None,
+                            permitted_only,
+                        )
+                    except Refused as refusal:
+                        if refusal.code not in ENDED:
+                            raise
+                        continue  # A custodian saw the revocation first, so request a new decision.
+                    for link in await active_links(session, read_chart.chart):
+                        if self.on_link is not None:
+                            await self.on_link(link)
+                if computation.is_valid_for(
+                    (patient, session.identity, institution, *read_chart.scope.grantors)
+                ):
                     has_news = key in self._outdated_keys
                     is_behind = read_chart.is_behind or has_news
                     is_listed = not requester.subscription_reason or bool(
@@ -347,10 +352,7 @@ class OpenCharts:
     def _get_cached(self, key: _Key) -> _CachedChart | None:
         """Return an unexpired cached chart and mark it as most recently used."""
         cached_chart = self._charts_by_key.get(key)
-        if cached_chart is None:
-            return None
-        if cached_chart.read.chart.until_ms <= self._clock_ms():
-            self._expire(key)
+        if cached_chart is None or self._close_if_ended(key, self._clock_ms()):
             return None
         self._charts_by_key.move_to_end(key)
         return cached_chart
@@ -360,6 +362,9 @@ class OpenCharts:
             self._remove(key)
         self._charts_by_key[key] = cached_chart
         requester_key, patient = key
+        for grantor in cached_chart.read.scope.grantors - {patient}:
+            # A listener may obtain a decision of its own until the chart expires.
+            self._grants[grantor, patient] = self._clock_ms() + 2 * RELEASE_WINDOW_MS
         if not is_foreign(patient):
             chart = cached_chart.read.chart
             older_ids = (resource_id for _, resource_id in chart.older)
@@ -406,35 +411,41 @@ class OpenCharts:
     # --- closing ----------------------------------------------------------------------------------------------------
 
     def close_ended(self) -> None:
-        """Evict the charts whose decisions have expired."""
+        """Evict the charts whose decisions have expired, or whose reader's permissions have changed with time."""
         now_ms = self._clock_ms()
-        for key in [
-            key
-            for key, cached_chart in self._charts_by_key.items()
-            if cached_chart.read.chart.until_ms <= now_ms
-        ]:
-            self._expire(key)
+        for key in list(self._charts_by_key):
+            self._close_if_ended(key, now_ms)
+        self._grants = {grant: until_ms for grant, until_ms in self._grants.items() if until_ms > now_ms}
         for listener in self.listeners:
             listener.close_ended()
 
-    def _expire(self, key: _Key) -> None:
-        self._remove(key)
-        self._polls.record_expiry(key)
+    def _close_if_ended(self, key: _Key, now_ms: int) -> bool:
+        read_chart = self._charts_by_key[key].read
+        if read_chart.chart.until_ms <= now_ms:
+            self._remove(key)
+            self._polls.record_expiry(key)
+        elif read_chart.changes_ms is not None and read_chart.changes_ms <= now_ms:
+            self._evict(key)
+        return key not in self._charts_by_key
 
     def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
-        """Evict the charts of a patient, reader, institution or grantor, and invalidate those being opened."""
-        if self._open_tasks:
-            self._eviction_counts[ledger_id] += 1
+        """Evict every decision that depends on a patient, reader, institution or grantor, or is being made for one."""
+        self._computations.close_of(ledger_id)
+        evict_everywhere(ledger_id)
         for key, cached_chart in list(self._charts_by_key.items()):
             grantors = cached_chart.read.scope.grantors
             if ledger_id in (key[1], cached_chart.reader, cached_chart.institution, *grantors):
                 self._evict(key)
+        granted_patients = [patient for grantor, patient in self._grants if grantor == ledger_id]
         for listener in self.listeners:
             listener.close_of(ledger_id, erased=erased)
+            for patient in granted_patients:
+                listener.close_of(patient, erased=False)
 
     def close_all(self) -> None:
         """Evict all charts, and invalidate those being opened."""
-        self._eviction_counts.update(key[1] for key in self._open_tasks)
+        self._computations.close_all()
+        evict_everywhere(None)
         for key in list(self._charts_by_key):
             self._evict(key)
         for listener in self.listeners:
@@ -442,7 +453,7 @@ class OpenCharts:
 
     def close_others(self) -> None:
         """Keep only the institution's own records, because revocations can no longer be detected."""
-        self._eviction_counts.update(key[1] for key in self._open_tasks)
+        self._computations.close_all()
         for key, cached_chart in list(self._charts_by_key.items()):
             own_chart = cached_chart.read.without_others()
             if own_chart is None:

@@ -48,6 +48,7 @@ from consilium.gateway.charts.openings import (
     lost_ids_of,
 )
 from consilium.gateway.charts.overrides import confirm_own_override, hidden_overrides
+from consilium.gateway.charts.scheduled_changes import next_change_ms
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import SCREENED_LABEL
@@ -85,6 +86,8 @@ class ReadChart:
     lost: frozenset[bytes] = frozenset()
     is_excerpt: bool = False
     """Whether other institutions' records were fetched only for the chart's `only_types`."""
+    changes_ms: int | None = None
+    """When the reader's permissions next change without an event, such as at the end of a block."""
     bytes: int = field(init=False)
     """The estimated memory use."""
     has_others: bool = field(init=False)
@@ -135,6 +138,7 @@ class _Task:
     institution: bytes
     previous: ReadChart | None
     scope: Scope
+    changes_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +216,7 @@ class ChartReader:
             searched_types=only_types,
             accepts_excerpt=requester.accepts_excerpt and bool(only_types),
         )
+        began_ms = requester.session.clock_ms
         scope = await scope_of(requester.session, requester.purpose, patient, wait=is_receiving_events)
         if (
             not requester.access.reads_sensitive_records
@@ -219,6 +224,9 @@ class ChartReader:
             scope = replace(scope, permitted=scope.permitted.intersection(scope.general))
         task = _Task(requester, patient, institution, previous_chart, scope)
         plan, deferral = await self._list(task)
+        # The gate applies a block that begins later to the institution's own records.
+        if scope.denied or any(line.author != institution for line in plan.shown_lines):
+            task = replace(task, changes_ms=await next_change_ms(requester.session, patient, began_ms))
         requested_scope = (
             scope if permitted_only else replace(scope, permitted=scope.permitted.union(scope.general))
         )
@@ -537,6 +545,7 @@ def _build_chart(
         ),
         frozenset(lost_ids),
         external_read.is_excerpt,
+        task.changes_ms,
     )
 
 

@@ -7,8 +7,7 @@ them for a minute, and reads, receipts and proofs reuse them until the consultat
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -25,6 +24,7 @@ from consilium.gateway.gate.token_limits import (
     require_patient,
 )
 from consilium.ledger.errors import Refused
+from consilium.runtime.cache import ExpiringCache
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.shared_lookups import wait_shared
 
@@ -58,8 +58,8 @@ class AccountingCache:
 
     def __init__(self, clock_s: Callable[[], float] = monotonic_s) -> None:
         self._clock_s = clock_s
-        self._lookups_by_key: OrderedDict[_CacheKey, tuple[float, asyncio.Task[CachedAccounting]]] = (
-            OrderedDict()
+        self._lookups_by_key: ExpiringCache[_CacheKey, tuple[float, asyncio.Task[CachedAccounting]]] = (
+            ExpiringCache(CACHE_SIZE_MAX, RETENTION_S, clock_s)
         )
 
     async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
@@ -88,26 +88,25 @@ class AccountingCache:
         if lookup is None or lookup[0] + max_age_s <= now_s:
             lookup = (now_s, asyncio.create_task(_fetch_accounting(requester, patient)))
             self._lookups_by_key[cache_key] = lookup
-            while len(self._lookups_by_key) > CACHE_SIZE_MAX:
-                self._lookups_by_key.popitem(last=False)
-        self._lookups_by_key.move_to_end(cache_key)
         try:
             return await wait_shared(lookup[1])
         except Refused as refusal:
             if self._lookups_by_key.get(cache_key) is lookup:
-                del self._lookups_by_key[cache_key]
+                self._lookups_by_key.pop(cache_key, None)
             if refusal.code in DENIAL_CODES:
                 raise Refused("accounting.denied") from None
             raise
 
     def find(self, requester: FhirRequester, event_id: str) -> tuple[Entry, Line] | None:
         """Return an AuditEvent by id from the requester's cached accountings, or None."""
-        self.close_ended()
-        for (requester_key, _), (_, lookup_task) in self._lookups_by_key.items():
-            has_succeeded = (
-                lookup_task.done() and not lookup_task.cancelled() and lookup_task.exception() is None
-            )
-            if requester_key == requester.cache_key and has_succeeded:
+        for cache_key in [key for key in self._lookups_by_key if key[0] == requester.cache_key]:
+            _, lookup_task = self._lookups_by_key.get(cache_key, (0.0, None))
+            if (
+                lookup_task
+                and lookup_task.done()
+                and not lookup_task.cancelled()
+                and not lookup_task.exception()
+            ):
                 entry = lookup_task.result().chart.find(TYPE, event_id)
                 if entry is not None:
                     return entry, lookup_task.result().lines[event_id]
@@ -122,24 +121,18 @@ class AccountingCache:
 
     def close_ended(self) -> None:
         """Evict accountings whose consultation has expired."""
-        cutoff_s = self._clock_s() - RETENTION_S
-        self._forget(
-            cache_key for cache_key, (since_s, _) in self._lookups_by_key.items() if since_s <= cutoff_s
-        )
+        self._lookups_by_key.expire()
 
     def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
-        """Evict the accountings of a patient or reader."""
-        self._forget(
-            cache_key for cache_key in self._lookups_by_key if ledger_id in (cache_key[0][0], cache_key[1])
-        )
+        """Evict the accountings of a patient, reader or application, including those that are being fetched."""
+        for cache_key in list(self._lookups_by_key):
+            (reader, _, application), patient = cache_key
+            if ledger_id in (patient, reader, application):
+                self._lookups_by_key.pop(cache_key, None)
 
     def close_others(self) -> None:
         """Evict all accountings."""
         self._lookups_by_key.clear()
-
-    def _forget(self, cache_keys: Iterable[_CacheKey]) -> None:
-        for cache_key in list(cache_keys):
-            del self._lookups_by_key[cache_key]
 
 
 async def _fetch_accounting(requester: FhirRequester, patient: bytes) -> CachedAccounting:

@@ -29,6 +29,7 @@ from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.core.requester import NETWORK_BYTES, FhirRequester, is_foreign
 from consilium.gateway.gate.token_limits import require_patient
 from consilium.ledger.errors import Refused
+from consilium.runtime.cache import BoundedCache
 
 OPEN_RECORDS_MAX: Final = 8_192
 """The number of records whose keys are kept. The least recently used sets are closed first."""
@@ -168,7 +169,9 @@ class ContentReader:
         self._custodians = custodians
         self._charts = charts
         self._foreign = foreign
-        self._sets: dict[Hashable, OpenContents] = {}
+        self._sets: BoundedCache[Hashable, OpenContents] = BoundedCache(
+            OPEN_RECORDS_MAX, lambda contents: min(max(len(contents.entries), 1), OPEN_RECORDS_MAX)
+        )
         self._in_use: WeakSet[OpenContents] = WeakSet()
         """Also the sets that only a running download still holds."""
         charts.listeners.append(self)
@@ -194,12 +197,8 @@ class ContentReader:
             raise _gateway_error(refusal) from None
         if contents.has_others and not self._charts.is_receiving_events:
             raise Refused("gateway.unreachable", "revocations cannot be detected at present")
-        self._sets[key] = contents = self._sets.pop(key, contents)
+        self._sets[key] = contents = self._sets.get(key, contents)
         self._in_use.add(contents)
-        while (
-            len(self._sets) > 1 and sum(len(kept.entries) for kept in self._sets.values()) > OPEN_RECORDS_MAX
-        ):
-            del self._sets[next(iter(self._sets))]
         if contents.requester.session.wallet.signing.public != requester.session.wallet.signing.public:
             contents.close()  # A decision serves only the login that asked for it.
         contents.requester = requester
@@ -263,7 +262,7 @@ class ContentReader:
         self._close(lambda contents: contents.has_others)
 
     def _close(self, is_affected: Callable[[OpenContents], bool]) -> None:
-        self._sets = {key: contents for key, contents in self._sets.items() if not is_affected(contents)}
+        self._sets.discard_if(lambda _, contents: is_affected(contents))
         for contents in list(filter(is_affected, self._in_use)):
             contents.close()
 

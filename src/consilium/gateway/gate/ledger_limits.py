@@ -8,7 +8,6 @@ unreachable, the last result applies, because the gateway must keep accepting wr
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
@@ -33,7 +32,8 @@ from consilium.database.staff_merges import MergedPatient
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.runtime.clock import monotonic_s
+from consilium.runtime.cache import BoundedCache, ExpiringCache
+from consilium.runtime.decision_cache import DecisionCache
 from consilium.runtime.transient_errors import is_node_error
 
 FRESH_MS: Final = 2_000
@@ -84,12 +84,6 @@ class Limit(NamedTuple):
 NO_LIMIT: Final = Limit()
 
 
-class _Result(NamedTuple):
-    limit: Limit
-    checked_ms: int
-    began_s: float
-
-
 class LedgerLimits:
     """Looks up access restrictions, such as suspensions and denials, at the institution's node. It is an
     `EvictionListener` of the chart cache. Without a `database`, it knows no merges or links. The constructor blocks.
@@ -103,12 +97,15 @@ class LedgerLimits:
         self._database = database
         self._institution = institution
         self._rpc = institution.rpc
-        self._results: OrderedDict[tuple[object, bytes], _Result] = OrderedDict()
+        self._fresh: DecisionCache[tuple[object, bytes], Limit] = DecisionCache(
+            RESULTS_MAX, lambda: institution.clock_ms
+        )
+        self._last_known: BoundedCache[tuple[object, bytes], Limit] = BoundedCache(RESULTS_MAX)
+        """The results that apply during an outage. No event evicts them, because a block must outlast the outage."""
         self.people: Final = People(institution, database)
-        self._last_event_s: dict[bytes, float] = {}
-        """The time of the last recent event about each identity."""
+        self._recently_evicted: ExpiringCache[bytes, None] = ExpiringCache(RESULTS_MAX, EVENT_RETENTION_S)
         self._running_lookups: dict[object, asyncio.Event] = {}
-        """The keys of `_results` that are being looked up, each with an event that is set when the lookup ends."""
+        """The keys that are being looked up, each with an event that is set when the lookup ends."""
 
     async def of_requester(self, requester: FhirRequester) -> Limit:
         """Return the access restriction that applies to the practitioner, their institution or their application, for
@@ -135,8 +132,8 @@ class LedgerLimits:
 
         limit = await self._shared_limit(requester, subject, look_up)
         # While the node is unreachable, the result of an earlier lookup that was not decisive also stands in.
-        if limit is None and (result := self._results.get((requester.cache_key, _LICENCE))) is not None:
-            limit = result.limit
+        if limit is None:
+            limit = self._last_known.get((requester.cache_key, _LICENCE))
         return None if limit is None else limit.licence
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
@@ -257,11 +254,8 @@ class LedgerLimits:
     ) -> Limit | None:
         """Return a limit that every request of the requester needs. Concurrent requests wait for one lookup."""
         key = (requester.cache_key, subject)
-        result = self._results.get(key)
-        if result is not None and self._is_fresh(
-            result, self._institution.clock_ms, self._parties(requester)
-        ):
-            return result.limit
+        if (limit := self._fresh.get(key)) is not None:
+            return limit
         own_lookup_done = asyncio.Event()
         if (
             running_lookup_done := self._running_lookups.setdefault(key, own_lookup_done)
@@ -283,62 +277,54 @@ class LedgerLimits:
         subjects: Collection[bytes],
         look_up: Callable[[Sequence[bytes]], Awaitable[list[Limit]]],
     ) -> dict[bytes, Limit]:
-        requester_key, now_ms, began_s = requester.cache_key, self._institution.clock_ms, monotonic_s()
-        parties = self._parties(requester)
-        cached_results = {
-            subject: cached_result
+        requester_key, now_ms = requester.cache_key, self._institution.clock_ms
+        limits = {
+            subject: limit
             for subject in subjects
-            if (cached_result := self._results.get((requester_key, subject)))
+            if (limit := self._fresh.get((requester_key, subject))) is not None
         }
-        limits = {subject: cached_result.limit for subject, cached_result in cached_results.items()}
-        outdated_subjects = [
-            subject
-            for subject in subjects
-            if subject not in cached_results
-            or not self._is_fresh(cached_results[subject], now_ms, (subject, *parties))
-        ]
+        outdated_subjects = [subject for subject in subjects if subject not in limits]
         if not outdated_subjects:
             return limits
-        try:
-            async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-                if not self._last_event_s.keys().isdisjoint((*outdated_subjects, *parties)):
-                    with suppress(Refused):  # Without a quorum, the older state is the best that there is.
-                        await wait_until_visible(self._rpc, timeout_s=CERTIFIED_WAIT_S)
-                limits.update(zip(outdated_subjects, await look_up(outdated_subjects), strict=True))
-        except (Refused, TimeoutError) as error:
-            if isinstance(error, Refused) and not is_node_error(error):
-                raise
-            now_ms = self._institution.clock_ms  # Otherwise every request would wait for the node again.
-            if _REQUESTER in outdated_subjects:
-                limits.setdefault(_REQUESTER, NO_LIMIT)
-        for subject in limits.keys() & outdated_subjects:
-            self._results[requester_key, subject] = _Result(limits[subject], now_ms, began_s)
-            self._results.move_to_end((requester_key, subject))
-        while len(self._results) > RESULTS_MAX:
-            self._results.popitem(last=False)
+        parties = self._parties(requester)
+        with self._fresh.computing() as computation:
+            try:
+                async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+                    if any(party in self._recently_evicted for party in (*outdated_subjects, *parties)):
+                        with suppress(
+                            Refused
+                        ):  # Without a quorum, the older state is the best that there is.
+                            await wait_until_visible(self._rpc, timeout_s=CERTIFIED_WAIT_S)
+                    limits.update(zip(outdated_subjects, await look_up(outdated_subjects), strict=True))
+            except (Refused, TimeoutError) as error:
+                if isinstance(error, Refused) and not is_node_error(error):
+                    raise
+                now_ms = self._institution.clock_ms  # Otherwise every request would wait for the node again.
+                limits |= self._last_known_limits(requester_key, outdated_subjects)
+            for subject in limits.keys() & outdated_subjects:
+                key, limit = (requester_key, subject), limits[subject]
+                self._last_known[key] = limit
+                # A limit is never reused, and it replaces what a concurrent lookup has stored.
+                until_ms = now_ms if limit.is_personal or limit.institution_block else now_ms + FRESH_MS
+                self._fresh.put(computation, key, limit, parties=(subject, *parties), until_ms=until_ms)
         return limits
 
-    def _is_fresh(self, cached_result: _Result, now_ms: int, involved_ids: Sequence[bytes]) -> bool:
-        return (
-            not (cached_result.limit.is_personal or cached_result.limit.institution_block)
-            and 0 <= now_ms - cached_result.checked_ms < FRESH_MS
-            and all(
-                self._last_event_s[ledger_id] < cached_result.began_s
-                for ledger_id in involved_ids
-                if ledger_id in self._last_event_s
+    def _last_known_limits(self, requester_key: object, subjects: Collection[bytes]) -> dict[bytes, Limit]:
+        limits = {
+            subject: self._last_known.get(
+                (requester_key, subject), NO_LIMIT if subject == _REQUESTER else None
             )
-        )
+            for subject in subjects
+        }
+        return {subject: limit for subject, limit in limits.items() if limit is not None}
 
     def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
         """Invalidate the cached lookups about a patient, reader, application or institution."""
-        self._last_event_s[ledger_id] = monotonic_s()
+        self._fresh.close_of(ledger_id)
+        self._recently_evicted[ledger_id] = None
 
     def close_ended(self) -> None:
-        """Forget the ledger events that are too old to invalidate any cached lookup."""
-        oldest_s = monotonic_s() - EVENT_RETENTION_S
-        self._last_event_s = {
-            ledger_id: at_s for ledger_id, at_s in self._last_event_s.items() if at_s > oldest_s
-        }
+        """Do nothing, because each result knows when it ends."""
 
     def close_others(self) -> None:
         """Do nothing if the event stream is lost, because a cached lookup expires after FRESH_MS anyway."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Sequence
+from itertools import compress
 from typing import Final
 
 from consilium.appkit.policy.operations import OperationClass
@@ -17,11 +17,14 @@ from consilium.gateway.charts.records import ChartReader
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
-from consilium.runtime.clock import monotonic_s
+from consilium.runtime.cache import BoundedCache
+from consilium.runtime.decision_cache import DecisionCache
 
 PATIENTS_AT_ONCE: Final = 8
-CONSENT_FRESH_S: Final = 30.0
-"""How long a count may rely on a consent. A list, and every block and erasure, is always checked again."""
+CONSENT_FRESH_MS: Final = 30_000
+"""How long a count may rely on a consent, unless an event concerns one of its parties. A list, and every block and
+erasure, is always checked again.
+"""
 REMEMBERED_RECORDS_MAX: Final = 100_000
 ANY_TYPE: Final = "Basic"
 
@@ -39,7 +42,11 @@ class Visibility:
         self._institution = institution
         self._gate = gate
         self._reader = reader
-        self._verdicts: OrderedDict[tuple[object, bytes], tuple[float, bool]] = OrderedDict()
+        self._verdicts: DecisionCache[tuple[object, bytes], bool] = DecisionCache(
+            REMEMBERED_RECORDS_MAX, lambda: institution.clock_ms
+        )
+        self._last_verdicts: BoundedCache[tuple[object, bytes], bool] = BoundedCache(REMEMBERED_RECORDS_MAX)
+        """The verdicts that a count uses if a consent has conditions. They outlast events, so that denials remain."""
 
     async def parts_of(
         self, requester: FhirRequester, items: Sequence[Item], *, is_count: bool = False
@@ -92,43 +99,51 @@ class Visibility:
         self, requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes], is_count: bool
     ) -> set[bytes]:
         """Return the institution's own records, and the others that the patient's consent covers."""
-        now_s, reader_key = monotonic_s(), requester.cache_key
-        verdicts = [self._verdicts.get((reader_key, record_id), (0.0, False)) for record_id in record_ids]
-        if not record_ids or (is_count and all(now_s < until_s for until_s, _ in verdicts)):
-            return {record_id for record_id, verdict in zip(record_ids, verdicts, strict=True) if verdict[1]}
+        reader_key, until_ms = requester.cache_key, self._institution.clock_ms + CONSENT_FRESH_MS
+        verdicts = [self._verdicts.get((reader_key, record_id)) for record_id in record_ids]
+        if not record_ids or (is_count and None not in verdicts):
+            return set(compress(record_ids, verdicts))
+        with self._verdicts.computing() as computation:
+            denied_ids, grantors = await self._denied(requester, patient, record_ids, is_count)
+            parties = frozenset((patient, requester.session.identity, self._institution.identity, *grantors))
+            for record_id in record_ids:
+                key, is_allowed = (reader_key, record_id), record_id not in denied_ids
+                self._verdicts.put(computation, key, is_allowed, parties=parties, until_ms=until_ms)
+                self._last_verdicts[key] = is_allowed
+        return set(record_ids) - denied_ids
+
+    async def _denied(
+        self, requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes], is_count: bool
+    ) -> tuple[set[bytes], frozenset[bytes]]:
+        """Return the other institutions' records that no consent covers, and the grantors of the reader's consents."""
         states = dict(zip(record_ids, await self._institution.states(RECORDS, record_ids), strict=True))
         compartments_by_record = {
             record_id: {state.compartment, *state.also}
             for record_id, state in states.items()
             if state is not None and state.author != self._institution.identity
         }
-        denied_ids: set[bytes] = set()
-        if compartments_by_record:
-            scope = await scope_of(requester.session, requester.purpose, patient, wait=False)
-            denied_ids = {
+        if not compartments_by_record:
+            return set(), frozenset()
+        scope = await scope_of(requester.session, requester.purpose, patient, wait=False)
+        denied_ids = {
+            record_id
+            for record_id, compartments in compartments_by_record.items()
+            if not compartments <= scope.permitted
+        }
+        # Only the custodians know a consent's conditions. A count makes no request, and keeps the last answer.
+        conditional_ids = {
+            record_id
+            for record_id, compartments in compartments_by_record.items()
+            if compartments & scope.conditional and record_id not in denied_ids
+        }
+        if is_count:
+            denied_ids |= {
                 record_id
-                for record_id, compartments in compartments_by_record.items()
-                if not compartments <= scope.permitted
+                for record_id in conditional_ids
+                if not self._last_verdicts.get((requester.cache_key, record_id), True)
             }
-            # Only the custodians know a consent's conditions. A count makes no request, and keeps the last answer.
-            conditional_ids = {
-                record_id
-                for record_id, compartments in compartments_by_record.items()
-                if compartments & scope.conditional and record_id not in denied_ids
-            }
-            if is_count:
-                denied_ids |= {
-                    record_id
-                    for record_id in conditional_ids
-                    if not self._verdicts.get((reader_key, record_id), (0.0, True))[1]
-                }
-            elif conditional_ids:
-                denied_ids |= await self._reader.withheld_among(
-                    requester, patient, self._institution.identity, conditional_ids
-                )
-        for record_id in record_ids:
-            self._verdicts[reader_key, record_id] = (now_s + CONSENT_FRESH_S, record_id not in denied_ids)
-            self._verdicts.move_to_end((reader_key, record_id))
-        while len(self._verdicts) > REMEMBERED_RECORDS_MAX:
-            self._verdicts.popitem(last=False)
-        return set(record_ids) - denied_ids
+        elif conditional_ids:
+            denied_ids |= await self._reader.withheld_among(
+                requester, patient, self._institution.identity, conditional_ids
+            )
+        return denied_ids, scope.grantors

@@ -9,7 +9,6 @@ declared counts as a treatment relationship, and so does the care that the insti
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -29,6 +28,7 @@ from consilium.gateway.gate.role_limits import is_staff
 from consilium.gateway.staff.draft_store import DraftStore, Limits
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
+from consilium.runtime.decision_cache import DecisionCache
 from consilium.runtime.transient_errors import is_node_error
 
 REASON_CHARS_MIN: Final = 3
@@ -60,7 +60,9 @@ class AccessReasons:
         self._institution = institution
         self._database = database
         self._store = DraftStore(database, "reason", LIMITS, lambda: institution.clock_ms / 1_000)
-        self._relationships: OrderedDict[tuple[bytes, bytes], _Relationship] = OrderedDict()
+        self._relationships: DecisionCache[tuple[bytes, bytes], _Relationship] = DecisionCache(
+            RESULTS_MAX, lambda: institution.clock_ms
+        )
 
     async def require(self, requester: FhirRequester, patient: bytes) -> None:
         """Check that the requester may open the chart, and report the reason to the access log.
@@ -135,22 +137,27 @@ class AccessReasons:
         )
 
     async def _is_treating(self, reader: bytes, patient: bytes) -> bool:
-        """Return whether a treatment relationship covers the reader. During an outage, the last result applies."""
+        """Return whether a treatment relationship covers the reader.
+
+        During an outage, the last result applies, unless an event has concerned the reader or the patient since.
+        """
         key, now_ms = (reader, patient), self._institution.clock_ms
-        until_ms, checked_ms = self._relationships.get(key, (0, 0))
-        if now_ms < until_ms and 0 <= now_ms - checked_ms < FRESH_MS:
+        last_result = self._relationships.get(key)
+        if last_result is not None and now_ms - last_result.checked_ms < FRESH_MS:
             return True
         rule = partial(_treated_until_ms, self._institution.identity, reader, patient)
-        try:
-            async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-                until_ms = await CertifiedState(self._institution.rpc).judge(rule)
-        except (Refused, TimeoutError) as error:
-            if isinstance(error, Refused) and not is_node_error(error):
-                raise
-        self._relationships[key] = _Relationship(until_ms, self._institution.clock_ms)
-        self._relationships.move_to_end(key)
-        if len(self._relationships) > RESULTS_MAX:
-            self._relationships.popitem(last=False)
+        with self._relationships.computing() as computation:
+            try:
+                async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+                    until_ms = await CertifiedState(self._institution.rpc).judge(rule)
+            except (Refused, TimeoutError) as error:
+                if isinstance(error, Refused) and not is_node_error(error):
+                    raise
+                last_result = self._relationships.get(key)
+                until_ms = 0 if last_result is None else last_result.until_ms
+            relationship = _Relationship(until_ms, self._institution.clock_ms)
+            parties = (reader, patient, self._institution.identity)
+            self._relationships.put(computation, key, relationship, parties=parties, until_ms=until_ms)
         return now_ms < until_ms
 
 

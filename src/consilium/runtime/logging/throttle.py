@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Final
 
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import stopwatch_s
 
 FIRST_INTERVAL_S: Final = 600.0
@@ -41,17 +42,14 @@ class LogThrottle:
     def __init__(self, burst: int = 1, clock: Callable[[], float] = stopwatch_s) -> None:
         self._burst = burst
         self._clock = clock
-        self._states_by_key: dict[Hashable, _ThrottleState] = {}
+        self._states_by_key: BoundedCache[Hashable, _ThrottleState] = BoundedCache(THROTTLED_KEYS_MAX)
 
     def due(self, key: Hashable) -> int | None:
         """Record an occurrence. Return None to suppress it, or else the number suppressed since it was last logged."""
         now_s = self._clock()
-        state = self._states_by_key.pop(key, None)
+        state = self._states_by_key.get(key)
         if state is None or now_s - state.last_s > state.wait_s:
-            state = _ThrottleState(now_s, self._burst)
-        self._states_by_key[key] = state
-        if len(self._states_by_key) > THROTTLED_KEYS_MAX:
-            del self._states_by_key[next(iter(self._states_by_key))]
+            state = self._states_by_key[key] = _ThrottleState(now_s, self._burst)
         state.last_s = now_s
         if state.remaining_burst:
             state.remaining_burst -= 1

@@ -24,6 +24,8 @@ from consilium.gateway.charts import records as chart_records
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.records import CHART_BYTES_MIN
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.files.reading import ContentReader
+from consilium.ingest.payloads import FHIR_JSON
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
 from tests.unit.gateway.charts.cache_fixtures import charts_of, fail_second_release, permit, record
@@ -362,3 +364,63 @@ async def test_a_chart_is_read_again_if_its_grantor_is_evicted_while_it_opens(
     monkeypatch.setattr(chart_records.ChartReader, "read", read_during_eviction)
     await charts.open(FhirRequester(care.south), care.petra.identity)
     assert read_count == expected_reads
+
+
+@pytest.mark.parametrize(("starts_later", "expected_counts"), [(False, [1, 2]), (True, [2, 1])])
+async def test_an_open_chart_follows_the_beginning_and_the_end_of_a_block(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, starts_later: bool, expected_counts: list[int]
+) -> None:
+    async def read_own(requester, patient, record_ids):
+        return [
+            await open_own(care.south, own_id, await care.south.state(RECORDS, own_id))
+            for own_id in record_ids
+        ]
+
+    monkeypatch.setattr(chart_records, "_read_own", read_own)
+    patient = care.petra.identity
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    await treatment.attest(care.south, patient, later(care), witness=care.petra)
+    await care.catch_up()
+    payload = Payload(b'{"resourceType":"Condition","id":"2"}', HeaderFields("Condition", "2", FHIR_JSON))
+    await records.import_records(care.south, patient, [payload])
+    change_ms = later(care, MINUTE_MS)
+    period = (
+        {"not_before_ms": change_ms, "not_after_ms": later(care)}
+        if starts_later
+        else {"not_after_ms": change_ms}
+    )
+    await consent.grant(care.patient, care.south.identity, ["TREAT"], effect="deny", **period)
+    await care.catch_up()
+    charts, counts = charts_of(care), []
+    for _ in expected_counts:
+        chart = await charts.open(FhirRequester(care.south), patient)
+        assert await charts.open(FhirRequester(care.south), patient) is chart
+        counts.append(sum(entry.type == "Condition" for entry in chart))
+        await care.pass_time(2 * MINUTE_MS)
+    assert counts == expected_counts
+
+
+async def test_a_grantors_eviction_reaches_the_data_that_has_outlived_its_chart(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    record_id, grantor = await record(care, care.petra), b"g" * 16
+    await permit(care, care.petra)
+    original_scope_of = chart_records.scope_of
+
+    async def scope_under_grant(*arguments: Any, **options: Any) -> Any:
+        return replace(await original_scope_of(*arguments, **options), grantors=frozenset({grantor}))
+
+    monkeypatch.setattr(chart_records, "scope_of", scope_under_grant)
+    charts, requester, patient = charts_of(care), FhirRequester(care.south), care.petra.identity
+    content_reader = ContentReader(care.south.identity, [care.rpc], charts)  # type: ignore[list-item]
+    await charts.open(requester, patient)
+    await care.pass_time(10 * MINUTE_MS)
+    contents = await content_reader.open(requester, patient, care.north.identity, [record_id])
+    await care.pass_time(6 * MINUTE_MS)
+    charts.close_ended()
+    charts.close_of(b"s" * 16)
+    assert len(charts) == 0
+    assert contents.until_ms
+    charts.close_of(grantor)
+    assert not contents.until_ms

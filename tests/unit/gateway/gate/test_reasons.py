@@ -108,6 +108,24 @@ async def test_a_relationship_replaces_the_reason_until_it_ends(care, database, 
         await access_reasons.require(requester, patient)
 
 
+async def test_an_event_ends_a_remembered_treatment_relationship_even_during_an_outage(
+    care, database, monkeypatch
+):
+    patient, requester = care.petra.identity, staff_member(care.north)
+    access_reasons = reasons.AccessReasons(care.north, database)
+    await treatment.attest(care.north, patient, later(care), witness=care.petra)
+    await care.tick()
+    await access_reasons.require(requester, patient)
+
+    async def unreachable(*arguments):
+        raise Refused("rpc.unreachable")
+
+    monkeypatch.setattr(reasons.CertifiedState, "judge", unreachable)
+    OpenCharts([care.rpc], clock_ms=care.node.clock.now_ms).close_of(patient)
+    with pytest.raises(Refused, match=NEEDS_REASON):
+        await access_reasons.require(requester, patient)
+
+
 async def test_a_declared_emergency_replaces_the_reason_for_every_purpose(care, database):
     clinician, colleague = await staff(care.south, "dora"), await staff(care.south, "sam")
     licence, second_licence = [
