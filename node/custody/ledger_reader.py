@@ -13,6 +13,7 @@ from consilium.ledger.errors import Contradicted, Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.state import StateReader
 from consilium.ledger.trie_proof import verify_state
+from consilium.runtime.cache import BoundedCache
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.vault.anchors import AnchorIndex
@@ -34,7 +35,7 @@ class LedgerReader:
     def __init__(self, store: ChainStore, index: AnchorIndex | None = None) -> None:
         self._store = store
         self._index = index
-        self._listings: dict[tuple[bytes, Place], _Listing] = {}
+        self._listings: BoundedCache[tuple[bytes, Place], _Listing] = BoundedCache(LISTINGS_CACHED_MAX)
         """The latest listings, because each page of a release needs the listing again."""
         self._listings_lock = threading.Lock()
 
@@ -78,7 +79,8 @@ class LedgerReader:
 
     def _listing(self, patient: bytes, start: Place) -> _Listing:
         """Return a patient's records after `start`, and read only the events that no recent call has read."""
-        cursor, known_ids = self._listings.get((patient, start)) or _Listing(start, {})
+        with self._listings_lock:
+            cursor, known_ids = self._listings.get((patient, start)) or _Listing(start, {})
         new_ids: dict[bytes, list[bytes]] = {}
         while page := self._store.events_of(patient, cursor, EVENTS_PAGE):
             cursor = page[-1][0]
@@ -88,8 +90,5 @@ class LedgerReader:
                     new_ids.setdefault(anchor_event.compartment, []).append(anchor_event.record)
         grown = {compartment: [*known_ids.get(compartment, ()), *ids] for compartment, ids in new_ids.items()}
         with self._listings_lock:
-            self._listings.pop((patient, start), None)
             listing = self._listings[patient, start] = _Listing(cursor, {**known_ids, **grown})
-            if len(self._listings) > LISTINGS_CACHED_MAX:
-                del self._listings[next(iter(self._listings))]
         return listing

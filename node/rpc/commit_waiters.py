@@ -18,6 +18,7 @@ from consilium.node.consensus.executor import Commit
 from consilium.node.rpc.dispatch import (
     BUSY_RETRY_MS,
 )
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.retry import RetryLater
 
 WAITING_MAX: Final = 40_000
@@ -50,7 +51,7 @@ class CommitWaiters:
         """Set at the next block or at shutdown. Each block has a new event, so get it before reading the chain."""
         self.closed: str | None = None
         """The error code for new callers after shutdown."""
-        self._rejection_messages: dict[bytes, str] = {}
+        self._rejection_messages: BoundedCache[bytes, str] = BoundedCache(REJECTION_MESSAGES_MAX)
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -85,8 +86,6 @@ class CommitWaiters:
         self._rejection_messages.update(
             (transaction_id, refusal.detail) for transaction_id, refusal in commit.outcome.refusals
         )
-        while len(self._rejection_messages) > REJECTION_MESSAGES_MAX:
-            del self._rejection_messages[next(iter(self._rejection_messages))]
         waiters = self._entries
         if not waiters:
             return

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -27,6 +26,7 @@ from consilium.node.rpc.api import SubmitOutcome
 from consilium.node.rpc.blocked_guardians import refuse_blocked_erasure
 from consilium.node.rpc.commit_waiters import CommitWaiters, OutcomeCallback, OutcomeCollector
 from consilium.node.rpc.latency import Latency
+from consilium.runtime.cache import BoundedCache
 from consilium.storage.chain import ChainStore, Place
 
 ADMITTED_MAX: Final = 4_096
@@ -63,7 +63,7 @@ class Submissions:
         """Raises Refused if a transaction writes into an account whose erasure the ledger has lost."""
         self._checking = 0
         """The number of transactions being verified, for which mempool space is reserved."""
-        self._admitted: OrderedDict[bytes, int] = OrderedDict()
+        self._admitted: BoundedCache[bytes, int] = BoundedCache(ADMITTED_MAX)
         """The `valid_until` of recently admitted transactions."""
 
     def committed(self, commit: Commit) -> None:
@@ -125,8 +125,6 @@ class Submissions:
         except Refused as refusal:
             return self._reject(transaction_id, refusal)
         self._admitted[verification.id] = verification.value.valid_until
-        if len(self._admitted) > ADMITTED_MAX:
-            self._admitted.popitem(last=False)
         return Submission(transaction_id, None, "")
 
     def _reject(self, transaction_id: bytes | None, refusal: Refused, count: int = 1) -> Submission:

@@ -22,6 +22,7 @@ from consilium.contracts.records.tombstones import patient_erased
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
 from consilium.node.services.patient_index.requests import Requests
+from consilium.runtime.cache import ExpiringCache
 
 if TYPE_CHECKING:
     from consilium.node.services.patient_index.tag_table import Link, TagTable
@@ -45,7 +46,9 @@ class EnrolmentTagService:
     def __init__(self, requests: Requests) -> None:
         self._requests = requests
         self._lock = threading.Lock()
-        self._nonces: dict[bytes, tuple[bytes, int]] = {}
+        self._nonces: ExpiringCache[bytes, bytes] = ExpiringCache(
+            NONCES_MAX, NONCE_KEPT_MS / 1_000, lambda: requests.clock() / 1_000
+        )
         self._swept_ms = 0
 
     async def find(
@@ -116,9 +119,7 @@ class EnrolmentTagService:
         self._require_need(scope, via, institution)
         link_key, now_ms = self._key(scope, locator), self._requests.clock()
         lookup = LookupLogEntry(now_ms, institution, request.requester)
-        return self._with_table(lambda table: table.find(link_key, digest, lookup)), self._nonce(
-            link_key, now_ms
-        )
+        return self._with_table(lambda table: table.find(link_key, digest, lookup)), self._nonce(link_key)
 
     def _store(
         self,
@@ -197,16 +198,10 @@ class EnrolmentTagService:
     def _key(self, scope: ScopeValue, locator: bytes) -> bytes:
         return self._with_table(lambda table: table.row_key(scope.application, bytes(scope.id), locator))
 
-    def _nonce(self, link_key: bytes, now_ms: int) -> bytes:
-        """Return the cached nonce for deriving a person's enrolment tag, or a new random one. The cache is ordered by
-        last use.
-        """
+    def _nonce(self, link_key: bytes) -> bytes:
+        """Return the cached nonce for deriving a person's enrolment tag, or a new random one."""
         with self._lock:
-            nonces = self._nonces
-            while nonces and (len(nonces) >= NONCES_MAX or next(iter(nonces.values()))[1] <= now_ms):
-                del nonces[next(iter(nonces))]
-            nonce, _ = nonces.pop(link_key, (random(NONCE_BYTES), 0))
-            nonces[link_key] = (nonce, now_ms + NONCE_KEPT_MS)
+            nonce = self._nonces[link_key] = self._nonces.get(link_key) or random(NONCE_BYTES)
         return nonce
 
 

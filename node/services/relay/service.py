@@ -11,7 +11,6 @@ and returns that earlier transaction.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
 
@@ -38,6 +37,7 @@ from consilium.ledger.transaction import (
 from consilium.node.consensus.executor import Executor
 from consilium.node.services.relay.api import RelayedOperation
 from consilium.node.services.submitter import TransactionAdmission
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.rate_limit import RateLimiter
 from consilium.runtime.retry import RetryLater
 from consilium.runtime.threads import Bulkhead
@@ -98,7 +98,7 @@ class RelayService:
         keys.
         """
         self._threads = Bulkhead(CARRYING, "rpc.busy")
-        self._undecided: OrderedDict[bytes, Verified[Transaction]] = OrderedDict()
+        self._undecided: BoundedCache[bytes, Verified[Transaction]] = BoundedCache(UNDECIDED_MAX)
         """Submitted transactions whose outcome has not been returned yet, by request digest."""
 
     async def carry(self, chain_id: bytes, acts: Sequence[RelayedOperation]) -> Committed:
@@ -136,8 +136,6 @@ class RelayService:
                 raise RetryLater(admission.code or "", admission.detail, admission.retry_after_ms)
             raise Refused(admission.code or "", admission.detail)
         self._undecided[nonce] = transaction
-        if len(self._undecided) > UNDECIDED_MAX:
-            self._undecided.popitem(last=False)
         try:
             committed_transaction = await self._ledger.wait(transaction.id, ANSWER_S, certified=True)
         except Refused as refusal:

@@ -7,7 +7,6 @@ that knows them (docs/adr/0177-one-role-policy.md).
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
@@ -31,6 +30,7 @@ from consilium.node.services.staff_access.employer import (
     categories_of,
     may_read_without_roles,
 )
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import monotonic_s
 
 METHOD: Final = "staff.access"
@@ -76,7 +76,7 @@ class ReleaseCheck:
         self._calls = calls
         self._caller = InstitutionCaller()
         self._validating = validating
-        self._answers: OrderedDict[tuple[bytes, str], tuple[Readable, float]] = OrderedDict()
+        self._answers: BoundedCache[tuple[bytes, str], tuple[Readable, float]] = BoundedCache(REMEMBERED_MAX)
         """The last answer for each key and purpose, with its time."""
 
     async def require(self, transaction_id: bytes, operation_index: int) -> None:
@@ -123,9 +123,6 @@ class ReleaseCheck:
                 raise Refused("rpc.busy", "your institution's node did not confirm your roles") from None
             answer = fallback
         self._answers[question] = (answer, monotonic_s())
-        self._answers.move_to_end(question)
-        if len(self._answers) > REMEMBERED_MAX:
-            self._answers.popitem(last=False)
         return answer
 
     async def _ask(self, reader: bytes, key: bytes, purpose: str, institution: bytes) -> Readable:

@@ -8,7 +8,6 @@ applies the finer rules.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -27,6 +26,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Transaction
 from consilium.node.services.gateway_registrations import is_gateway_key, list_staff, roles_of
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.threads import Bulkhead
 
 REMEMBERED_MAX: Final = 10_000
@@ -91,7 +91,9 @@ class Employer:
         self._ledger = ledger
         self._issuances = issuances
         self._queries = Bulkhead("staff roles", "rpc.busy")
-        self._last_known: OrderedDict[tuple[bytes, bytes], tuple[Assignment, bool]] = OrderedDict()
+        self._last_known: BoundedCache[tuple[bytes, bytes], tuple[Assignment, bool]] = BoundedCache(
+            REMEMBERED_MAX
+        )
         """The last result of `_load` for each practitioner and key, which applies while the database is down."""
 
     async def access(self, practitioner: bytes, key: bytes) -> Access:
@@ -172,9 +174,6 @@ class Employer:
                 self._last_known[practitioner, key] = await self._queries.run(self._load, practitioner, key)
         except (Refused, TimeoutError):
             return self._last_known.get((practitioner, key))
-        self._last_known.move_to_end((practitioner, key))
-        if len(self._last_known) > REMEMBERED_MAX:
-            self._last_known.popitem(last=False)
         return self._last_known[practitioner, key]
 
     def _load(self, practitioner: bytes, key: bytes) -> tuple[Assignment, bool]:

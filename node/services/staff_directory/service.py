@@ -10,7 +10,6 @@ data in an application, such as a pharmacist, because only the patient sees thos
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
@@ -26,6 +25,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
 from consilium.ledger.state import StateReader
 from consilium.node.custody.local_reads.log import OwnReadingLog
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import NodeClock
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
@@ -97,7 +97,7 @@ class StaffDirectory:
         self._readings = readings
         self._clock = clock
         self._logged_readers = logged_readers
-        self._scans_by_patient: OrderedDict[bytes, _AccessScan] = OrderedDict()
+        self._scans_by_patient: BoundedCache[bytes, _AccessScan] = BoundedCache(REMEMBERED_MAX)
         self._lock = threading.Lock()
 
     def names(self, request: StaffNamesRequest) -> SignedNames:
@@ -155,12 +155,8 @@ class StaffDirectory:
             return {actor for patient in represented_patients for actor in self._actors_of(patient)}
 
     def _actors_of(self, patient: bytes) -> set[bytes]:
-        scan = self._scans_by_patient.pop(patient, None) or _AccessScan(
-            Place(self._chain.base, EVENT_INDEX_LAST)
-        )
+        scan = self._scans_by_patient.get(patient) or _AccessScan(Place(self._chain.base, EVENT_INDEX_LAST))
         self._scans_by_patient[patient] = scan
-        if len(self._scans_by_patient) > REMEMBERED_MAX:
-            self._scans_by_patient.popitem(last=False)
         for _ in range(EVENTS_PER_QUESTION_MAX // EVENTS_PER_PAGE):
             page = self._chain.events_of(patient, scan.after, EVENTS_PER_PAGE)
             for position, event in page:

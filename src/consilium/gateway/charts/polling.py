@@ -7,13 +7,14 @@ applications do when a user opens a chart. Any request can reopen a chart that w
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Hashable
 from contextvars import ContextVar
 from hashlib import blake2b
 from typing import Final, Generic, TypeVar
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.cache import BoundedCache
 
 POLLED_MIN: Final = 4
 """The number of identical requests that counts as polling. A user who reloads a page twice stays below it."""
@@ -34,7 +35,7 @@ class PollingDetector(Generic[_K]):
 
     def __init__(self) -> None:
         self._counts_by_chart: dict[_K, Counter[bytes]] = {}
-        self._polled_by_chart: OrderedDict[_K, frozenset[bytes]] = OrderedDict()
+        self._polled_by_chart: BoundedCache[_K, frozenset[bytes]] = BoundedCache(ENDED_MAX)
 
     def count_request(self, chart_key: _K) -> None:
         """Count the current request against an open chart."""
@@ -59,8 +60,6 @@ class PollingDetector(Generic[_K]):
         ]
         if polled_requests:
             self._polled_by_chart[chart_key] = frozenset(polled_requests)
-        while len(self._polled_by_chart) > ENDED_MAX:
-            self._polled_by_chart.popitem(last=False)
 
     def forget(self, chart_key: _K) -> None:
         """Drop the counts of a chart that was evicted before it expired."""

@@ -5,13 +5,13 @@ They are submitted with the records. Otherwise a reader would see a prescription
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
 from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.versions import Version, belongs_to_patient, version_of
 from consilium.ledger.errors import Refused
+from consilium.runtime.cache import BoundedCache
 
 CACHE_BYTES_MAX: Final = 64 * 1024 * 1024
 CACHE_ENTRIES_MAX: Final = 200_000
@@ -28,13 +28,12 @@ class ReferenceCache:
 
     def __init__(self, client: SourceClient) -> None:
         self._client = client
-        self._versions_by_name: OrderedDict[str, Version | None] = OrderedDict()
-        self._cached_bytes = 0
-        self._submitted: OrderedDict[tuple[str, str, bytes], None] = OrderedDict()
+        self._versions_by_name: BoundedCache[str, Version | None] = BoundedCache(CACHE_BYTES_MAX, _size)
+        self._submitted: BoundedCache[tuple[str, str, bytes], None] = BoundedCache(CACHE_ENTRIES_MAX)
 
     def add(self, version: Version) -> None:
         """Cache a resource that the server returned."""
-        self._put(version.name, version)
+        self._versions_by_name[version.name] = version
 
     async def needed_for(self, patient_reference: str, records: Iterable[Version]) -> list[Version]:
         """Return the shared resources that these records need and that were not yet submitted for the patient."""
@@ -62,8 +61,6 @@ class ReferenceCache:
         self._submitted.update(
             dict.fromkeys((patient_reference, version.name, _fingerprint(version)) for version in versions)
         )
-        while len(self._submitted) > CACHE_ENTRIES_MAX:
-            self._submitted.popitem(last=False)
 
     async def find(self, reference: str) -> Version | None:
         """Return a resource from the cache or the server, or None if it is unavailable.
@@ -71,7 +68,6 @@ class ReferenceCache:
         Raises Refused `following.*`.
         """
         if reference in self._versions_by_name:
-            self._versions_by_name.move_to_end(reference)
             return self._versions_by_name[reference]
         response = await self._client.read(
             f"{self._client.source.base}/{reference}", accepted_statuses=_ABSENT
@@ -82,15 +78,8 @@ class ReferenceCache:
             )
         except Refused:
             version = None
-        self._put(reference, version)
-        return version
-
-    def _put(self, reference: str, version: Version | None) -> None:
-        self._cached_bytes += _size(version) - _size(self._versions_by_name.pop(reference, None))
         self._versions_by_name[reference] = version
-        while self._cached_bytes > CACHE_BYTES_MAX or len(self._versions_by_name) > CACHE_ENTRIES_MAX:
-            _, oldest_version = self._versions_by_name.popitem(last=False)
-            self._cached_bytes -= _size(oldest_version)
+        return version
 
 
 def _is_shared(reference: str) -> bool:
@@ -103,4 +92,5 @@ def _fingerprint(version: Version) -> bytes:
 
 
 def _size(version: Version | None) -> int:
-    return 0 if version is None else 4 * len(version.raw)
+    """Estimate an entry's memory use. The minimum also limits the number of entries."""
+    return max(CACHE_BYTES_MAX // CACHE_ENTRIES_MAX, 0 if version is None else 4 * len(version.raw))

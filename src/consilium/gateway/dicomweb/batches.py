@@ -15,6 +15,7 @@ import msgspec
 from consilium.formats.dicom.layout import Batch, BatchIndex, Details, Elements, IndexedInstance, Span
 from consilium.gateway.files.reading import OpenContents
 from consilium.ledger.errors import Refused
+from consilium.runtime.cache import BoundedCache
 
 CACHED_RECORDS_MAX: Final = 6
 """The number of decrypted records that are kept for viewers, which request one image after another."""
@@ -65,13 +66,11 @@ class BatchReader:
 
     def __init__(self) -> None:
         self._indexes: WeakKeyDictionary[OpenContents, dict[bytes, BatchIndex]] = WeakKeyDictionary()
-        self._cached_records: dict[_Record, asyncio.Task[bytes]] = {}
+        self._cached_records: BoundedCache[_Record, asyncio.Task[bytes]] = BoundedCache(CACHED_RECORDS_MAX)
 
     def sweep(self) -> None:
         """Discard the decrypted records whose decision has ended."""
-        self._cached_records = {
-            record: task for record, task in self._cached_records.items() if record.contents.until_ms
-        }
+        self._cached_records.discard_if(lambda record, _: not record.contents.until_ms)
 
     async def indexes(self, contents: OpenContents, batches: Sequence[Batch]) -> list[BatchIndex]:
         """Return the batches' indexes."""
@@ -116,12 +115,9 @@ class BatchReader:
             await asyncio.gather(*fetches, return_exceptions=True)
 
     async def _cached(self, record: _Record) -> bytes:
-        task = self._cached_records.pop(record, None)
+        task = self._cached_records.get(record)
         if task is None or (task.done() and task.exception()):
-            task = asyncio.create_task(_fetch(record), name="gateway.images")
-        self._cached_records[record] = task
-        if len(self._cached_records) > CACHED_RECORDS_MAX:
-            del self._cached_records[next(iter(self._cached_records))]
+            task = self._cached_records[record] = asyncio.create_task(_fetch(record), name="gateway.images")
         return await asyncio.shield(task)
 
 

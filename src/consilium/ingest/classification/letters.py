@@ -33,6 +33,7 @@ from consilium.ingest.classification.links import (
 from consilium.ingest.classification.table import Table
 from consilium.ingest.classification.texts import NAME_CHARS_MAX, is_timestamp, texts_of
 from consilium.ingest.classification.word_list import letter_words
+from consilium.runtime.cache import BoundedCache
 
 LETTER_TYPES: Final = frozenset(
     {"ClinicalImpression", "Composition", "DiagnosticReport", "DocumentReference"}
@@ -76,7 +77,7 @@ class Screening:
         self.unread = self.unread or other.unread
 
 
-_screenings_by_digest: Final[dict[bytes, Screening]] = {}
+_screenings_by_digest: Final[BoundedCache[bytes, Screening]] = BoundedCache(FILES_CACHED_MAX)
 """The results for recent files, because a write is classified at the gateway and again in the queue."""
 _cache_lock: Final = Lock()
 
@@ -239,15 +240,14 @@ def _decode(base64_text: str) -> bytes | None:
 
 def _screen_file(content_type: str, base64_text: str) -> Screening:
     digest = hashlib.sha256(f"{content_type}\0{base64_text}".encode(errors="replace")).digest()
-    if (screening := _screenings_by_digest.get(digest)) is not None:
-        return screening
+    with _cache_lock:
+        if (screening := _screenings_by_digest.get(digest)) is not None:
+            return screening
     content = _decode(base64_text)
     screening = _screen_text(
         FileText("", "a damaged file") if content is None else read_file(content_type, content)
     )
     with _cache_lock:
-        if len(_screenings_by_digest) >= FILES_CACHED_MAX:
-            del _screenings_by_digest[next(iter(_screenings_by_digest))]
         _screenings_by_digest[digest] = screening
     return screening
 
