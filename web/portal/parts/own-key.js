@@ -14,6 +14,7 @@ import "./refusal.js";
 class OwnKey extends Part {
   static properties = {
     session: { attribute: false }, button: { attribute: false }, act: { attribute: false }, mayStay: { attribute: false },
+    acceptsRevoked: { attribute: false },
     demo: { state: true }, known: { state: true }, chosen: { state: true }, busy: { state: true }, refusal: { state: true },
   };
 
@@ -26,6 +27,8 @@ class OwnKey extends Part {
     this.act = async () => {};
     /** Whether it is their own device, which may keep the key for the next time. */
     this.mayStay = false;
+    /** Whether a revoked key is accepted, because the act only derives a key that it created earlier. */
+    this.acceptsRevoked = false;
     /** @type {import("../home.js").Kept[] | null} */
     this.known = null;
     /** @type {import("../home.js").Kept | null} */
@@ -59,7 +62,7 @@ class OwnKey extends Part {
   // A key may speak for an identity that was founded with another one.
   async #theirs(wallet) {
     const entry = await this.session.state("key", wallet.signingKey);
-    if (!entry || entry.revoked_ms) throw new Refused("identity.key_not_authorised", wallet.signingKey);
+    if (!entry || (entry.revoked_ms && !this.acceptsRevoked)) throw new Refused("identity.key_not_authorised", wallet.signingKey);
     return wallet.speakingFor(entry.identity);
   }
 

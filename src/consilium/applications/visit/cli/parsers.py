@@ -86,10 +86,12 @@ def session_key_for(details: VisitDetails, clinician: Wallet, chain_id: bytes) -
     """Derive the clinician's session key for a visit. Raises `cli.bad_value` if another wallet made the offer."""
     session_key = derive_session_key(clinician, chain_id, details.visit.offer)
     if session_key.public != details.visit.desk:
-        wallet_advice = (
-            "" if details.offer is None else f": use the wallet of {details.offer.practitioner.hex()}"
+        owner = "the clinician" if details.offer is None else details.offer.practitioner.hex()
+        raise Refused(
+            "cli.bad_value",
+            f"the --practitioner wallet did not sign this offer: use the wallet with which {owner} signed it, even "
+            "if its key has since been revoked. If that wallet is lost, run `consilium visit cancel`",
         )
-        raise Refused("cli.bad_value", f"the --practitioner wallet did not sign this offer{wallet_advice}")
     return session_key
 
 

@@ -76,7 +76,8 @@ class Attending extends Part {
   }
 
   get #desk() {
-    return desks.get(this.shift)?.get(this.visit.offer) ?? null;
+    const desk = desks.get(this.shift)?.get(this.visit.offer);
+    return desk && desk.signingKey === this.visit.desk ? desk : null; // The offer may belong to another of her keys.
   }
 
   async #look() {
@@ -121,7 +122,7 @@ class Attending extends Part {
 
   #opening(why = "appointments.own", button = "visits.enter") {
     return html`<p class="soft">${t(why)}</p>
-      <cs-own-key .session=${this.session} .button=${t(button)} .act=${(wallet) => this.#unlock(wallet)}></cs-own-key>`;
+      <cs-own-key .session=${this.session} .button=${t(button)} .acceptsRevoked=${true} .act=${(wallet) => this.#unlock(wallet)}></cs-own-key>`;
   }
 
   /** @param {import("consilium-web/client/wallet.js").Wallet} wallet */

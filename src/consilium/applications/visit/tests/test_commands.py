@@ -20,6 +20,7 @@ from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.tests import clinic
 from consilium.applications.visit.tests.clinic import LETTER, PAPER, SLIP
 from consilium.client import wallet as wallets
+from consilium.client.operations.identity import identity
 from consilium.client.operations.network import credentials
 from consilium.client.wallet import Cost, Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -265,6 +266,19 @@ def test_join_and_end_reject_another_clinicians_wallet() -> None:
             app, command, SLIP.visit.hex(), "--practitioner", "eve.wallet", status=2
         )
         assert "wallet did not sign this offer" in done["error"]["detail"]
+
+
+def test_a_clinician_finishes_an_earlier_visit_with_her_revoked_wallet() -> None:
+    async def changed_key(here: clinic.Clinic) -> None:
+        await identity.add_key(here.care.session(here.dora), wallet_of("card"))
+        await identity.revoke_key(here.care.session(here.dora), here.dora.signing.public)
+
+    keep(wallet_of("card"), "card.wallet")
+    command = ("end", SLIP.visit.hex(), "--practitioner")
+    here = CachedNode(Day(booked, joined, changed_key), ("visit", "changed key"), "dora.wallet")
+    refused = here.run(app, *command, "card.wallet", status=2)["error"]
+    assert "even if its key has since been revoked" in refused["detail"]
+    assert here.run(app, *command, "dora.wallet")["visit"] == SLIP.visit.hex()
 
 
 def test_offer_without_a_licence_explains_how_to_get_one() -> None:

@@ -286,7 +286,7 @@ export default {
   "refused.rooms.bad_signature": "Jemand zwischen Ihnen beiden hat verändert, was Ihre Browser einander mitteilten. Darum wurde das Gespräch beendet, bevor jemand mithören konnte. Nehmen Sie noch einmal teil; geschieht es wieder, telefonieren Sie.",
   "refused.rooms.closed": "Das Wartezimmer ist geschlossen: Die Zeit dieses Termins ist um.",
   "refused.visit.talk_failed": "Ihr Browser konnte die Verbindung nicht herstellen. Nehmen Sie noch einmal teil, oder nehmen Sie einen anderen Browser.",
-  "refused.visit.other_key": "Dieser Schlüssel gehört nicht zu diesen Zeiten. Nehmen Sie den Ihrer eigenen Zulassung.",
+  "refused.visit.other_key": "Dieser Schlüssel gehört nicht zu diesen Zeiten. Nehmen Sie den Ihrer eigenen Zulassung. Falls Sie ihn gewechselt haben, öffnen Sie einen früheren Termin mit dem früheren Schlüssel.",
   "refused.visit.in_the_past": "Diese Zeiten sind schon vorbei. Wählen Sie spätere.",
   "refused.visit.places": "Zwischen diese Zeiten passt kein Gespräch, oder mehr als 48. Wählen Sie andere Zeiten.",
   "refused.visit.bad_code": "Das ist kein Link zu einem Termin. Kopieren Sie ihn noch einmal, bis ganz zum Ende.",

@@ -286,7 +286,7 @@ export default {
   "refused.rooms.bad_signature": "The connection was tampered with, so the call was ended before anyone could listen in. Join again. If it happens again, use the telephone.",
   "refused.rooms.closed": "The waiting room is closed: the time of this visit is over.",
   "refused.visit.talk_failed": "Your browser could not make the connection. Join again, or use another browser.",
-  "refused.visit.other_key": "This key is not the one of these hours. Use the key of your own licence.",
+  "refused.visit.other_key": "This key is not the one of these hours. Use the key of your own licence. If you have changed it, open an earlier visit with the earlier key.",
   "refused.visit.in_the_past": "These hours are over already. Choose later ones.",
   "refused.visit.places": "Between these times there is room for no visit, or for more than 48. Choose other times.",
   "refused.visit.bad_code": "This is not the link of a visit. Copy it again, to its very end.",
