@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Any, Final
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import msgspec
-import structlog
 
 from consilium.client.wallet import HeldWallet, Wallet, load, save_change
 from consilium.client.wallet.key_choice import valid_uses
@@ -24,15 +24,16 @@ from consilium.runtime.clock import network_ms
 from consilium.runtime.files import FileVersion, change_marker
 from consilium.runtime.periodic import Tolerance, periodically
 
-POLL_INTERVAL_S: Final = 2.0
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
-_log = structlog.get_logger("consilium.node")
+POLL_INTERVAL_S: Final = 2.0
 
 
 class InstitutionWallet(HeldWallet):
     """An institution's wallet that reloads itself when its files change."""
 
-    __slots__ = ("_config", "_failed_versions", "_loaded_versions", "problem")
+    __slots__ = ("_config", "_failed_versions", "_loaded_versions", "_typed_passphrase", "problem")
 
     def __init__(self, config: Config, wallet: Wallet, versions: list[FileVersion]) -> None:
         super().__init__(wallet)
@@ -43,18 +44,32 @@ class InstitutionWallet(HeldWallet):
 
         They are not retried, because each attempt takes a second of CPU time, and wrong PINs can lock a token.
         """
+        self._typed_passphrase: Callable[[], str] | None = None
+        """Returns the passphrase that the user has typed, because a reload cannot prompt."""
         self.problem = ""
         """Why the current file could not be loaded, or empty if it is in use."""
 
     @classmethod
-    def of(cls, config: Config, opener: Callable[[Config], Wallet] | None = None) -> InstitutionWallet:
-        """Open the wallet in a node's configuration. `opener` may prompt for the passphrase.
+    def of(
+        cls,
+        config: Config,
+        opener: Callable[[Config], Wallet] | None = None,
+        *,
+        prompt: Callable[[], str] | None = None,
+    ) -> Self:
+        """Open the wallet in a node's configuration, with `opener` if there is one.
+
+        Otherwise `prompt` asks for a passphrase that nothing else provides, and its answer also serves for reloads.
 
         Raises:
             Refused: `config.*` or `wallet.*`.
         """
         versions = _file_versions(config)
-        return cls(config, (opener or open_wallet)(config), versions)
+        cached_prompt = None if prompt is None else cache(prompt)
+        wallet = cls(config, opener(config) if opener else open_wallet(config, cached_prompt), versions)
+        if cached_prompt is not None and cached_prompt.cache_info().currsize:
+            wallet._typed_passphrase = cached_prompt
+        return wallet
 
     def status(self) -> dict[str, Any]:
         """Return the current public keys and any load problem, for `NodeApi.status`."""
@@ -84,7 +99,9 @@ class InstitutionWallet(HeldWallet):
         Raises:
             Refused: `config.*` or `wallet.*`.
         """
-        save_change(before, after, wallet_path(self._config), wallet_passphrase(self._config))
+        save_change(
+            before, after, wallet_path(self._config), wallet_passphrase(self._config, self._typed_passphrase)
+        )
 
     def reload_if_changed(self) -> None:
         """Reload the wallet if its files have changed."""
@@ -98,11 +115,11 @@ class InstitutionWallet(HeldWallet):
             return
         old_key = self.signing.public
         try:
-            self.adopt_keys(open_wallet(self._config))
+            self.adopt_keys(open_wallet(self._config, self._typed_passphrase))
         except Refused as refusal:
             problem = f"{refusal.code}: {refusal.detail or refusal.entry.cause}"
             if problem != self.problem:
-                _log.warning("node.wallet_not_taken", problem=problem)
+                self._report_problem(problem)
             self.problem = problem
             if refusal.code.startswith("wallet.") and refusal.code not in (
                 "wallet.missing",
@@ -112,7 +129,20 @@ class InstitutionWallet(HeldWallet):
             return
         self._loaded_versions, self._failed_versions, self.problem = versions, None, ""
         if self.signing.public != old_key:
-            _log.info("node.wallet_taken", key=self.signing.public.hex())
+            self._report_new_key()
+
+    def _report_problem(self, problem: str) -> None:
+        _log().warning("node.wallet_not_taken", problem=problem)
+
+    def _report_new_key(self) -> None:
+        _log().info("node.wallet_taken", key=self.signing.public.hex())
+
+
+def _log() -> FilteringBoundLogger:
+    import structlog  # Commands start faster without it.
+
+    logger: FilteringBoundLogger = structlog.get_logger("consilium.node")
+    return logger
 
 
 def open_wallet(config: Config, prompt: Callable[[], str] | None = None) -> Wallet:

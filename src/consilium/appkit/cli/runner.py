@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Answer, Report, reporting
+from consilium.config.command_wallets import following_key_changes
 
 _T = TypeVar("_T")
 
@@ -33,7 +34,7 @@ def reported(function: Callable[..., Answer | None], *, is_look_up: bool = False
 
     @wraps(function)
     def command(as_json: bool, **arguments: Any) -> None:
-        with reporting(as_json, is_look_up=is_look_up) as report:
+        with reporting(as_json, is_look_up=is_look_up) as report, following_key_changes():
             answer = function(**arguments, **dict.fromkeys(report_names, report))
             if answer is not None:
                 report.answer(answer)

@@ -37,6 +37,7 @@ from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.client.user_files import write_new
 from consilium.client.wallet import Wallet
+from consilium.config.command_wallets import following_key_changes
 from consilium.ledger import codec
 
 _P = ParamSpec("_P")
@@ -132,7 +133,7 @@ def signed(
 
         @wraps(act)
         def command(context: typer.Context, node: str, as_json: bool, **arguments: Any) -> None:
-            with reporting(as_json, is_look_up=by in READ_ONLY_SIGNERS) as report:
+            with reporting(as_json, is_look_up=by in READ_ONLY_SIGNERS) as report, following_key_changes():
                 selected_node = find_node(context, node)
                 arguments |= {"report": report, "chosen": selected_node, "find": context.obj}
                 with asking_after(partial(_reach, selected_node)):

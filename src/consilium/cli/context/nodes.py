@@ -11,18 +11,19 @@ import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 from consilium.appkit.cli.inputs import passphrase
-from consilium.client import wallet as wallets
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.local_client import LocalClient
 from consilium.client.rpc.loopback import is_loopback
 from consilium.client.wallet import Wallet
 from consilium.config import wallet_passphrase as sources
 from consilium.config.addresses import own_tls, rpc_url
+from consilium.config.command_wallets import open_for_command
 from consilium.config.layout import node_config as node_config, wallet_path
 from consilium.config.loader import Config
 from consilium.config.sections.values import time_zone_of
@@ -142,8 +143,11 @@ def config_of(node: object) -> Config:
 
 
 def wallet_of(config: Config) -> Wallet:
-    """Open the wallet of a node's institution. Raises `Refused` (`wallet.*`, `cli.no_passphrase`, `config.*`)."""
-    return wallets.load(wallet_path(config), wallet_passphrase(config))
+    """Open the wallet of a node's institution. It follows a change of keys while the command runs.
+
+    Raises `Refused` (`wallet.*`, `cli.no_passphrase`, `config.*`).
+    """
+    return open_for_command(config, partial(ask_passphrase, config))
 
 
 def wallet_passphrase(config: Config) -> str:
@@ -152,9 +156,12 @@ def wallet_passphrase(config: Config) -> str:
     Raises:
         Refused: `cli.no_passphrase`, `wallet.*` or `config.*`.
     """
-    return sources.wallet_passphrase(
-        config, lambda: passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
-    )
+    return sources.wallet_passphrase(config, partial(ask_passphrase, config))
+
+
+def ask_passphrase(config: Config) -> str:
+    """Prompt for the passphrase of an institution's wallet. Raises `Refused` (`cli.no_passphrase`)."""
+    return passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
 
 
 def target(folder_or_address: str) -> Target:

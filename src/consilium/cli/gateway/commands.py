@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -17,7 +18,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.cli.context import known_peers
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import institution_targets
-from consilium.cli.context.nodes import target, wallet_of
+from consilium.cli.context.nodes import ask_passphrase, target
 from consilium.cli.gateway import clients, connector, folder, roles, staff
 from consilium.cli.gateway.database import database_of
 from consilium.config.institution_wallet import InstitutionWallet
@@ -91,7 +92,7 @@ def start(
     sidecar_config = SidecarConfig(
         replace(node_target.config, gateway=gateway_section),
         ceremony.read_genesis(node_target.config.genesis_path),
-        InstitutionWallet.of(node_target.config, wallet_of),
+        InstitutionWallet.of(node_target.config, prompt=partial(ask_passphrase, node_target.config)),
         node_target,
         custodian_targets(custodian),
         institution_targets(None, node_target),

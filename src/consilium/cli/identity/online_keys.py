@@ -115,7 +115,7 @@ async def request(
     key_uses = [uses.split(",") for uses in add or (() if replace_encryption else USES)]
     if new_wallet is None and any(RECORDING in uses for uses in key_uses):
         _warn_of_reminders(report, chosen, wallet_file)
-    wallet = session.wallet
+    wallet = _snapshot_of(session)
     if new_wallet is not None:
         wallet = Wallet.create("online keys", INSTITUTION).speaking_for(session.identity)
     changed_wallet, key_request = await offline_keys.prepare(
@@ -155,7 +155,7 @@ async def revoke(
     """
     require_free(out)
     await _require_key_set(session)
-    wallet, revoked_keys = session.wallet, [hexadecimal(key, KEY_BYTES, "a key") for key in keys]
+    wallet, revoked_keys = _snapshot_of(session), [hexadecimal(key, KEY_BYTES, "a key") for key in keys]
     changed_wallet, key_request = await offline_keys.prepare(
         session,
         wallet,
@@ -176,6 +176,11 @@ def _warn_of_reminders(report: Report, node: Node, wallet_file: Path | None) -> 
             "warning: with its own key for recording, this gateway cannot send reminders; run another gateway that has "
             "the node's keys, or request the key in the node's folder and create this folder again"
         )
+
+
+def _snapshot_of(session: Session) -> Wallet:
+    """Return the session's wallet as it is now, so that a reload cannot alter the basis of a change."""
+    return session.wallet.snapshot() if isinstance(session.wallet, wallets.HeldWallet) else session.wallet
 
 
 def _submitter(

@@ -301,9 +301,14 @@ class ImportRun:
         async def feed() -> None:
             while pending_groups and not self._is_stopped:
                 group = pending_groups.popleft()
+                current_setup = replace(setup, institution=session.wallet.encoded())
                 try:
                     group_result = await loop.run_in_executor(
-                        workers.executor, import_in_worker, setup, detached(group), self._allow_reimport
+                        workers.executor,
+                        import_in_worker,
+                        current_setup,
+                        detached(group),
+                        self._allow_reimport,
                     )
                 except BrokenExecutor:
                     message = "a worker process has died, perhaps for lack of memory"

@@ -18,7 +18,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.rpc.batching import batching_client
 from consilium.client.rpc.lockstep import LockstepClient
 from consilium.client.session import Session
-from consilium.client.wallet import Wallet
+from consilium.client.wallet import HeldWallet, Wallet
 from consilium.database import open_database
 from consilium.ingest import bulk
 from consilium.ingest.classification.institution_table import table_of
@@ -123,7 +123,7 @@ class WorkerSetup:
 
     def open(self) -> Importer:
         """Open the database and the accounts, which stay open until the process ends."""
-        config, institution = config_of(self.node), Wallet.decoded(self.institution)
+        config, institution = config_of(self.node), HeldWallet(Wallet.decoded(self.institution))
         journal = IntakeJournal(open_database(config, institution))
         recorder = None if self.recorder is None else (Wallet.decoded(self.recorder[0]), self.recorder[1])
         accounts = self.open_accounts(journal)
@@ -171,7 +171,11 @@ def import_in_worker(setup: WorkerSetup, group: bulk.Group, allow_reimport: bool
     async def run() -> bulk.GroupResult:
         if not connections:
             connections.append(await stack.enter_async_context(setup.open().connect()))
-        _, lockstep, intake = connections[0]
+        session, lockstep, intake = connections[0]
+        if isinstance(
+            session.wallet, HeldWallet
+        ):  # The command may have loaded new keys since the last group.
+            session.wallet.adopt_keys(Wallet.decoded(setup.institution))
         group_result = bulk.GroupResult()
         await bulk.import_group(
             intake(True), lockstep, group, group_result, include_duplicates=allow_reimport

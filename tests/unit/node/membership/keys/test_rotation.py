@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+import re
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 import pytest
+import typer
+from typer.testing import CliRunner
 
+from consilium.appkit import Answer, anybody, signed
+from consilium.cli.context.nodes import target
 from consilium.client import wallet as wallets
+from consilium.client.operations.identity.identity import add_key
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import HeldWallet, Wallet
@@ -16,11 +24,13 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.client.wallet.recovery_words import key_entry
 from consilium.config import institution_wallet
 from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys import rotation
 from consilium.runtime.files import read_secret, write_atomically
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
+from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.network import network
@@ -134,6 +144,47 @@ async def test_signing_key_rotation_completes_after_repeated_interruptions(
             await Session(rpc, running.genesis, running.institution).act(
                 "identity.revoke_key", identity.RevokeKey(new)
             )
+
+
+async def test_a_running_command_signs_with_the_new_key(folder: NodeFolder) -> None:
+    app, is_running, is_replaced = typer.Typer(), threading.Event(), threading.Event()
+
+    @app.command()
+    @signed(by=anybody)
+    async def keep_running(session: Session) -> Answer:
+        old_key = session.wallet.signing.public
+
+        async def has_switched() -> bool:
+            return is_replaced.is_set() and session.wallet.signing.public != old_key
+
+        is_running.set()
+        await Retry(first_s=0.05, within_s=60).poll(has_switched)
+        await add_key(session, Wallet.create("another"))
+        return Answer({}, session.wallet.signing.public.hex())
+
+    async with started(folder) as (_, rpc):
+        arguments = ["--node", str(folder.path), "--long"]
+        command = asyncio.create_task(asyncio.to_thread(CliRunner().invoke, app, arguments, obj=target))
+        assert await asyncio.to_thread(is_running.wait, 60), (await command).output
+        new_key = await replace(folder, rpc)
+        is_replaced.set()
+        result = await command
+    assert result.exit_code == 0, result.output
+    assert new_key.hex() in result.output
+
+
+def test_a_typed_passphrase_also_opens_the_changed_wallet(folder: NodeFolder) -> None:
+    config, path = folder.config(), folder.path / "institution.wallet"
+    answers = [secret := read_secret(folder.path / cluster.PASSPHRASE_FILE)]
+    custodian = msgspec.structs.replace(config.custodian, passphrase_file="")
+    held = InstitutionWallet.of(msgspec.structs.replace(config, custodian=custodian), prompt=answers.pop)
+    (folder.path / cluster.PASSPHRASE_FILE).unlink()
+    config_file = folder.path / CONFIG_FILE
+    config_file.write_text(re.sub(r"(?m)^passphrase_file\b.*$", "", config_file.read_text()))
+    changed_wallet = held.with_signing(wallets.Signing(bytes(range(32)), None, None))
+    wallets.save_change(held.snapshot(), changed_wallet, path, secret)
+    held.reload_if_changed()
+    assert (held.problem, held.signing.public) == ("", changed_wallet.signing.public)
 
 
 def test_an_unreadable_wallet_file_changes_nothing(folder: NodeFolder) -> None:
