@@ -125,6 +125,7 @@ if TYPE_CHECKING:
         TakeVoucher,
         Waits,
     )
+    from consilium.appkit.jobs import JobItems
     from consilium.appkit.managed_sessions import managed_session
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.node_jobs import NodeContext
@@ -151,6 +152,7 @@ if TYPE_CHECKING:
     from consilium.appkit.tag_policy import TagPolicy
     from consilium.appkit.task_feed import InboxFeed, PendingWork, StaffTask, TaskFeed
     from consilium.config.loader import Config
+    from consilium.database.item_ids import ItemId
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
         SECRET_MODE,
@@ -163,6 +165,7 @@ if TYPE_CHECKING:
     from consilium.runtime.lazy_exports import lazy_module
     from consilium.runtime.periodic import periodically
     from consilium.runtime.retry import CONFLICT, LOCAL_WAIT, Retry
+    from consilium.runtime.transient_errors import Nature, nature_of
 else:
     __getattr__ = lazy_exports(__name__)
 
@@ -209,13 +212,16 @@ __all__ = [
     "HeldEscrow",
     "InboxFeed",
     "Issue",
+    "ItemId",
     "Job",
     "JobContext",
+    "JobItems",
     "Keep",
     "LazyStore",
     "LoggedInPatient",
     "Made",
     "MakeEarned",
+    "Nature",
     "Node",
     "NodeContext",
     "Once",
@@ -302,6 +308,7 @@ __all__ = [
     "monotonic_s",
     "names_in",
     "naming",
+    "nature_of",
     "nobody",
     "one_line",
     "open_wallet",

@@ -221,6 +221,7 @@ class Job:
 
     A run can start up to a second early, so that it shares a wake-up with other work.
     Only one of an institution's gateways runs a job at a time. If a run fails, the gateway logs it and repeats the job.
+    Operators see its status as `APPLICATION.JOB`. A job that has items handles them through `JobItems`.
     """
 
     name: str

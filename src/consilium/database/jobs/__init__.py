@@ -5,8 +5,9 @@ that a periodic job has listed. All three store what has failed (`failed_items`)
 them.
 """
 
+from consilium.database.item_ids import ItemId
 from consilium.database.jobs.follower import Follower
-from consilium.database.jobs.item_loop import ItemId, for_each
+from consilium.database.jobs.item_loop import for_each
 from consilium.database.jobs.work_queue import WorkQueue
 
 __all__ = ["Follower", "ItemId", "WorkQueue", "for_each"]

@@ -5,27 +5,31 @@ Use this for work that has no queue of its own, such as the recoveries whose wai
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 import sqlalchemy as sa
 
 from consilium.database.connection import Database
+from consilium.database.item_ids import ItemId
 from consilium.database.jobs import failed_items
 from consilium.database.jobs.attempts import ITEM_TIMEOUT_S, attempt, is_outage
 from consilium.database.jobs.failed_items import ITEMS, JobItem
 from consilium.runtime.jobs import JobProgress
 from consilium.runtime.retry import Retry
 
+FAILURES_COUNTED_MAX: Final = 10_000
+
 _Item = TypeVar("_Item")
-_DUE_TIMES = sa.select(ITEMS.c.item, ITEMS.c.due_ms).where(ITEMS.c.job == sa.bindparam("of_job"))
+_FAILURES: Final = sa.select(ITEMS.c.item, ITEMS.c.due_ms, ITEMS.c.is_discarded).where(
+    ITEMS.c.job == sa.bindparam("of_job")
+)
 
 
-class ItemId(NamedTuple):
-    """What identifies an item among those of its job, and the patient whose erasure ends it."""
-
-    key: bytes | str | int
-    patient: bytes | None = None
+async def failure_count(database: Database, job: str) -> int:
+    """Return how many items have failed. A job adds this to its page size, so that they cannot starve the others."""
+    return min(len(await database.query(_read_failures, database, job)), FAILURES_COUNTED_MAX)
 
 
 async def for_each(
@@ -37,48 +41,76 @@ async def for_each(
     identify: Callable[[_Item], ItemId],
     clock_ms: Callable[[], int],
     is_complete: bool = True,
+    items_at_once: int = 1,
     timeout_s: float = ITEM_TIMEOUT_S,
-    retry: Retry = failed_items.RETRY,
-) -> None:
-    """Handle items in order. Store each failure, and skip that item in later calls until its next attempt is due.
+    retry: Retry | Callable[[BaseException], Retry] = failed_items.RETRY,
+    discard: Callable[[_Item], Awaitable[object]] | None = None,
+) -> int:
+    """Handle items, and return how many have succeeded. Store each failure, and skip that item until it is due again.
 
     Args:
         job: The name under which operators see the failures. Use the job's name, with a suffix if it has several lists.
         is_complete: Whether `items` is all the waiting work. The failures of unlisted items are then forgotten.
+        retry: The least delays after a failure, or a function that chooses them for an error.
+        discard: Gives up a failed item at an operator's request. Without it, no item can be discarded.
 
     Raises:
         Refused: An outage. The next call begins with the other items, because the cause may be one other member.
     """
-
-    def read_due_times() -> dict[bytes, int]:
-        database.prepare(failed_items.SCHEMA)
-        with database.read() as transaction:
-            return {row.item: row.due_ms for row in transaction.execute(_DUE_TIMES, {"of_job": job})}
 
     def store_outcome(job_item: JobItem, error: BaseException | None) -> None:
         with database.write() as transaction:
             if error is None:
                 failed_items.finish(transaction, job_item)
             else:
-                failed_items.record(transaction, job_item, error, clock_ms(), retry)
+                delays = retry if isinstance(retry, Retry) else retry(error)
+                failed_items.record(transaction, job_item, error, clock_ms(), delays)
 
-    due_times, progress = await database.query(read_due_times), JobProgress(job)
+    async def attempt_item(job_item: JobItem, item: _Item) -> BaseException | None:
+        async def work() -> None:
+            is_discarded = job_item.key in failures and failures[job_item.key].is_discarded
+            await (discard if discard and is_discarded else handle)(item)
+
+        return await attempt(work(), timeout_s)
+
+    failures, progress = await database.query(_read_failures, database, job), JobProgress(job)
+    due_times = {key: row.due_ms for key, row in failures.items()}
     entries = []
     for item in items:
-        key, patient = identify(item)
-        owner = None if patient is None else database.patient_ref(patient)
-        entries.append((JobItem(job, database.lookup("jobs.listed", key), owner), item))
+        key, patient, patient_ref = identify(item)
+        owner = patient_ref if patient is None else database.patient_ref(patient)
+        job_item = JobItem(
+            job, database.lookup("jobs.listed", key), owner, is_discardable=discard is not None
+        )
+        entries.append((job_item, item))
     if is_complete:
-        for unlisted_key in due_times.keys() - {job_item.key for job_item, _ in entries}:
+        for unlisted_key in failures.keys() - {job_item.key for job_item, _ in entries}:
             await database.run(store_outcome, JobItem(job, unlisted_key), None)
-    for job_item, item in sorted(entries, key=lambda entry: due_times.get(entry[0].key, -1)):
-        has_failed = job_item.key in due_times
-        if has_failed and due_times[job_item.key] > clock_ms():
-            continue
-        error = await attempt(handle(item), timeout_s)
-        if error is not None or has_failed:
-            await database.run(store_outcome, job_item, error)
-        if error is not None:
-            if is_outage(error):
-                raise error
-            progress.note_item_failure(error)
+    now_ms, success_count = clock_ms(), 0
+    entries = [entry for entry in entries if due_times.get(entry[0].key, -1) <= now_ms]
+    entries.sort(key=lambda entry: due_times.get(entry[0].key, -1))
+    for start in range(0, len(entries), items_at_once):
+        batch, outage = entries[start : start + items_at_once], None
+        async with asyncio.TaskGroup() as group:
+            attempts = [group.create_task(attempt_item(*entry)) for entry in batch]
+        for (job_item, _), task in zip(batch, attempts, strict=True):
+            error = task.result()
+            # A call stores an outage for one new item, so that a long outage does not copy a whole queue.
+            is_new_failure = error is not None and not (outage and is_outage(error))
+            if is_new_failure or job_item.key in failures:
+                await database.run(store_outcome, job_item, error)
+            if error is None:
+                success_count += 1
+            elif is_outage(error):
+                outage = error
+            else:
+                progress.note_item_failure(error)
+        if outage is not None:
+            raise outage
+    return success_count
+
+
+def _read_failures(database: Database, job: str) -> dict[bytes, sa.Row[Any]]:
+    database.prepare(failed_items.SCHEMA)
+    with database.read() as transaction:
+        return {row.item: row for row in transaction.execute(_FAILURES, {"of_job": job})}
