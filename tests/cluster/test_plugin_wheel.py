@@ -43,7 +43,7 @@ def python(*arguments, path="", cwd=None):
 
 
 def add_the_tutorials_operation(folder):
-    contract_code, client_code, test_code = code_blocks(TUTORIAL, "python")
+    contract_code, client_code, test_code, _ = code_blocks(TUTORIAL, "python")
     contract, client = (folder / "src/consilium_notary" / name for name in ("contract.py", "client.py"))
     (test,) = (folder / "tests").glob("test_*.py")
     contract.write_text(contract.read_text().partition("CONTRACT: Final")[0] + contract_code)
