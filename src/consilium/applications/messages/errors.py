@@ -26,6 +26,11 @@ MISSING_FILE: Final = Refusal(
     "An attachment has not been uploaded completely.",
     "Upload it, and then send the message again.",
 )
+NOT_NOTIFIED: Final = Refusal(
+    "messages.not_notified",
+    "A recipient's institution has not accepted a notification for more than a day.",
+    "Check that the institution's node is running, or discard the notification. The portal still shows the message.",
+)
 NOT_REGISTERED: Final = Refusal(
     "messages.not_registered",
     "The person is not a patient of this institution.",
@@ -48,5 +53,13 @@ UNKNOWN_THREAD: Final = Refusal(
 )
 
 REFUSALS: Final = declared(
-    ALREADY_SENT, BAD_FILE, CHANGED, MISSING_FILE, NOT_REGISTERED, RATE_LIMITED, UNKNOWN_TEAM, UNKNOWN_THREAD
+    ALREADY_SENT,
+    BAD_FILE,
+    CHANGED,
+    MISSING_FILE,
+    NOT_NOTIFIED,
+    NOT_REGISTERED,
+    RATE_LIMITED,
+    UNKNOWN_TEAM,
+    UNKNOWN_THREAD,
 )

@@ -36,7 +36,7 @@ from consilium.gateway.rest.route_options import RouteOptions
 from consilium.gateway.rest.values import private_json_response
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.jobs import BackgroundJob, JobRunner, Periodic
+from consilium.runtime.jobs import BackgroundJob, Periodic
 
 EXPIRY_INTERVAL_S: Final = 30.0
 RULES_FRESH_S: Final = 2.0
@@ -172,10 +172,6 @@ class ApplicationRoutes:
             for job in application_routes.jobs
         ]
         return [*jobs, Periodic("gateway.idempotency_keys", EXPIRY_INTERVAL_S, self.sweep)]
-
-    async def run_jobs(self, fhir_url: str) -> None:
-        """Run the applications' background jobs until cancelled."""
-        await JobRunner(self.jobs(fhir_url)).run()
 
     async def _run_job(self, application: str, job: Job, fhir_url: str) -> None:
         if application not in await self._require_running():

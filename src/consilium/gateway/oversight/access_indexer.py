@@ -41,6 +41,7 @@ CLOCK_SKEW_MS_MAX: Final = 10 * 60 * 1_000
 """How much older the time of a local read can be than that of an earlier one."""
 
 _DELAYS: Final = ("rpc.behind", "rpc.timeout", "database.locked")
+"""The errors which mean only that a request ran out of time. Any other outage makes it fail."""
 _LOG_UNAVAILABLE: Final = ("readings.", "rpc.unknown_method", "rpc.unauthorised")
 
 

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
 
+from consilium.appkit import JobItems
 from consilium.applications.claims.cli.context import ClaimsContext, batching
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.workflows import billing, intake
@@ -46,6 +47,8 @@ class ClaimsService:
         """The lock that is held while a large file is checked. The job that submits queued claims pauses meanwhile, so
         that the response is not delayed.
         """
+        self.read_bugs: dict[bytes, Exception] = {}
+        """The claims and payments that the last synchronisation could not read because of a bug."""
         self._is_open = False
         self._submissions: set[asyncio.Task[None]] = set()
         self._sync_lock = asyncio.Lock()
@@ -66,15 +69,17 @@ class ClaimsService:
                 await database.require_owner(session.identity)
                 self._is_open = True
             await billing.finish(session, database)
-            await catch_up(session, database)
+            self.read_bugs = (await catch_up(session, database)).bugs
             self._last_sync = self._syncs_started
 
-    async def submit_queued(self, card_codes: Sequence[bytes] | None = None) -> int:
+    async def submit_queued(
+        self, card_codes: Sequence[bytes] | None = None, job_items: JobItems | None = None
+    ) -> int:
         """Submit one batch of queued claims with `intake.submit_batch`. Concurrent calls run one at a time, in
         order.
         """
         async with self._local_lock("queue"):
-            return await intake.submit_batch(self.office.billing, card_codes)
+            return await intake.submit_batch(self.office.billing, card_codes, job_items)
 
     async def submit_queued_within(self, card_codes: Sequence[bytes], timeout_s: float) -> None:
         """Start submitting the queued claims of these member cards, and wait at most `timeout_s` for that to finish."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from consilium.appkit import Job, JobContext
+from consilium.appkit import Job, JobContext, JobItems
 from consilium.applications.claims.cli.payer import ledger_account
 from consilium.applications.claims.routes.service import service_of
 from consilium.applications.claims.workflows.unattended import UnattendedPayer
@@ -17,7 +17,7 @@ PAYMENT_INTERVAL_S: Final = 30.0
 async def decide_new_claims(context: JobContext) -> None:
     """Approve the clean claims and requests that have arrived, and refer the others to a reviewer."""
     if context.settings.unattended is not None:
-        await (await _payer_of(context)).decide_new_claims()
+        await (await _payer_of(context)).decide_new_claims(JobItems(context, "claims.decisions"))
 
 
 async def pay_batches(context: JobContext) -> None:
@@ -25,7 +25,9 @@ async def pay_batches(context: JobContext) -> None:
     settings = context.settings.unattended
     if settings is not None and settings.pay:
         payer = await _payer_of(context)
-        await payer.pay_batches(partial(ledger_account, context.session, settings.currency))
+        await payer.pay_batches(
+            partial(ledger_account, context.session, settings.currency), JobItems(context, "claims.payments")
+        )
 
 
 async def _payer_of(context: JobContext) -> UnattendedPayer:

@@ -11,7 +11,18 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Context, Job, JobContext, Request, Response, Route, RouteError, sensitivity
+from consilium.appkit import (
+    Context,
+    ItemId,
+    Job,
+    JobContext,
+    JobItems,
+    Request,
+    Response,
+    Route,
+    RouteError,
+    sensitivity,
+)
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.queries import find_payment
 from consilium.applications.claims.cli.tables import ClaimStatus
@@ -221,8 +232,14 @@ async def dismiss(context: Context, request: Request) -> None:
 
 async def submit_queue(context: JobContext) -> None:
     """Fetch new events from the ledger, and submit the queued claims."""
-    service = await service_of(context)
-    while not service.large_file.locked() and await service.submit_queued():
+    service, job_items = await service_of(context), JobItems(context, "claims.queue")
+    read_bugs = service.read_bugs
+
+    async def report_bug(object_id: bytes) -> None:
+        raise read_bugs[object_id]  # Each synchronisation has already tried it again.
+
+    await job_items.part("reading").for_each(read_bugs, report_bug, ItemId)
+    while not service.large_file.locked() and await service.submit_queued(job_items=job_items):
         await service.synchronise()
 
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from consilium.appkit import ItemId, JobItems
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import is_active
 from consilium.applications.claims.database.store import KnownClaim, KnownCover, QueuedClaim
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 BATCH_MAX: Final = 128
 """The number of queued claims that are submitted together, and so share ledger transactions."""
+CARD_TIMEOUT_S: Final = 600.0
 LOCK_TIMEOUT_S: Final = 30.0
 """How long a gateway waits while another one submits a batch."""
 
@@ -50,24 +52,28 @@ def claims_numbered(tables: ClaimsTables, number: str) -> list[KnownClaim]:
     return tables.claims((number,), "value") or tables.claims((number,), "reply")
 
 
-async def submit_batch(billing: Billing, card_codes: Sequence[bytes] | None = None) -> int:
-    """Submit one batch of queued claims and return its size.
+async def submit_batch(
+    billing: Billing, card_codes: Sequence[bytes] | None = None, job_items: JobItems | None = None
+) -> int:
+    """Submit one batch of queued claims, and return how many have been submitted or rejected.
 
     The batch has the oldest queued claims, or those of the given member cards. Raises Refused if the network is
-    unavailable, after storing the outcomes that are already certain.
+    unavailable, after storing the outcomes that are already certain. With `job_items`, any other failure is stored, and
+    delays only the claims on the same card.
     """
     database = billing.book
+    limit = BATCH_MAX if job_items is None else await job_items.page_size(BATCH_MAX)
 
     def next_batch(tables: ClaimsTables) -> list[QueuedClaim]:
         if card_codes is None:
-            return tables.queue.oldest(rejected=False, limit=BATCH_MAX)
+            return tables.queue.oldest(rejected=False, limit=limit)
         queued_claims = [
             claim for card_code in dict.fromkeys(card_codes) for claim in tables.queue.on_cover(card_code)
         ]
-        return [claim for claim in queued_claims if claim.error is None][:BATCH_MAX]
+        return [claim for claim in queued_claims if claim.error is None][:limit]
 
-    if not await database.query(next_batch):
-        return 0
+    if limit == BATCH_MAX and not await database.query(next_batch):
+        return 0  # Nothing waits, and there is no earlier failure to forget.
     async with database.exclusive("queue", LOCK_TIMEOUT_S):
         await finish(billing.session, database)  # An interrupted attempt may have committed.
         batch = await database.query(next_batch)
@@ -75,18 +81,33 @@ async def submit_batch(billing: Billing, card_codes: Sequence[bytes] | None = No
         for claim in batch:
             claims_by_card[claim.look].append(claim)
         outcomes: list[tuple[QueuedClaim, Refused | None]] = []
+
+        async def submit_card(card_code: bytes) -> None:
+            await _submit_in_order(billing, claims_by_card[card_code], outcomes)
+
         with strict.collect():  # Ignore the notes: we wrote these documents, and unparsed parts are kept.
-            runs = [
-                _submit_in_order(billing, card_claims, outcomes) for card_claims in claims_by_card.values()
-            ]
-            failures = await asyncio.gather(*runs, return_exceptions=True)
+            runs: list[Awaitable[object]] = (
+                [submit_card(card_code) for card_code in claims_by_card]
+                if job_items is None
+                else [
+                    job_items.for_each(
+                        claims_by_card,
+                        submit_card,
+                        ItemId,
+                        is_complete=len(batch) < limit,
+                        items_at_once=BATCH_MAX,
+                        timeout_s=CARD_TIMEOUT_S,
+                    )
+                ]
+            )
+            results = await asyncio.gather(*runs, return_exceptions=True)
         outcomes.sort(
             key=lambda outcome: outcome[1] is not None
         )  # A success must not delete a new rejection.
         await database.change(lambda tables: _store(tables, outcomes))
-    if failure := next(filter(None, failures), None):
+    if failure := next((result for result in results if isinstance(result, BaseException)), None):
         raise failure
-    return len(batch)
+    return len(outcomes)
 
 
 def _store(tables: ClaimsTables, outcomes: Sequence[tuple[QueuedClaim, Refused | None]]) -> None:

@@ -9,9 +9,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from consilium.appkit import Nature, nature_of
 from consilium.applications.claims import client, contract
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownCover
-from consilium.client import Session, is_permanent_error
+from consilium.client import Session
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
 
 if TYPE_CHECKING:
@@ -61,7 +62,8 @@ async def recover(
         try:
             text = await client.bill_of(session, view, claim_id)
         except Refused as refusal:
-            if refusal.code.startswith("rpc.") and not is_permanent_error(refusal):
+            # A claim is searched for only once, so a fault of the node must not count as its answer.
+            if nature_of(refusal) is Nature.OUTAGE or refusal.code == "rpc.internal":
                 raise
             continue
         claim = KnownClaim(claim_id, view.look, session.identity, view.payer, number, text, None)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from datetime import date
 from typing import TYPE_CHECKING, NamedTuple
 
+from consilium.appkit import Nature, nature_of
 from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_parties import payer_in
@@ -13,7 +14,7 @@ from consilium.applications.claims.formats.fhir_patients import NamedPatient, is
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import is_replaced
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.client import in_parts, is_permanent_error
+from consilium.client import in_parts
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
@@ -105,9 +106,7 @@ def is_final(refusal: Refused) -> bool:
 
 def is_outage(refusal: Refused) -> bool:
     """Return whether the node or the database has failed, so that the error says nothing about a card or a draft."""
-    if is_permanent_error(refusal):
-        return False
-    return refusal.code.startswith(("rpc.", "database.")) and refusal.code != "database.erased"
+    return nature_of(refusal) is Nature.OUTAGE or refusal.code == "rpc.internal"
 
 
 def _is_payer(card: KnownCover, stated_payer_names: Sequence[str]) -> bool:

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
+from consilium.appkit import Nature, nature_of
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownPayment
@@ -24,7 +25,7 @@ from consilium.applications.claims.model.drafts import draft_number_in
 from consilium.applications.claims.workflows import shared_cards
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
-from consilium.client import Bookmark, EventCursor, Session, in_parts, is_permanent_error
+from consilium.client import Bookmark, EventCursor, Session, in_parts
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 FETCHED_MAX: Final = 64
@@ -39,6 +40,8 @@ class SyncResult:
     answered: list[KnownClaim] = field(default_factory=list)
     paid: list[KnownPayment] = field(default_factory=list)
     unread: dict[bytes, Refused] = field(default_factory=dict)
+    bugs: dict[bytes, Exception] = field(default_factory=dict)
+    """The unexpected exceptions among the read failures."""
 
 
 async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
@@ -102,9 +105,12 @@ def _recording_failure(object_id: bytes, sync_result: SyncResult) -> Iterator[No
     try:
         yield
     except Refused as refusal:
-        if refusal.code.startswith("rpc.") and not is_permanent_error(refusal):
+        if nature_of(refusal) is Nature.OUTAGE:
             raise
         sync_result.unread[object_id] = refusal
+    except Exception as error:  # noqa: BLE001 - Every request synchronises first, so one claim must not stop it.
+        sync_result.bugs[object_id] = error
+        sync_result.unread[object_id] = Refused("cli.internal", type(error).__name__)
 
 
 async def _receive_claims(

@@ -10,11 +10,11 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from datetime import UTC, date, datetime, timedelta
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
-from consilium.appkit import deaths
+from consilium.appkit import ItemId, JobItems, deaths
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import ANSWERED, ENTRIES_MAX, Claim
 from consilium.applications.claims.database.store import KnownClaim, KnownCover
@@ -32,16 +32,17 @@ from consilium.applications.claims.model.unattended import (
 from consilium.applications.claims.workflows.billing import as_priced, units_used
 from consilium.applications.claims.workflows.payer import Account, AmountDue, PayerService
 from consilium.applications.claims.workflows.previous_payers import earlier_replies
-from consilium.client import in_parts, is_erased
+from consilium.client import is_erased
 from consilium.formats import bounded
 from consilium.ledger.api import Refused
 
 ROUND_CLAIMS_MAX: Final = 500
 """The number of claims that one run decides. The gateway reads the settings again before the next run."""
+SUBJECTS_AT_ONCE: Final = 16
+SUBJECT_TIMEOUT_S: Final = 600.0
 _CLAIM_FAULTS: Final = ("claims.", "documents.")
-"""The errors that come from one claim or its plan. Any other error is an outage, after which the run is repeated."""
+"""The errors that come from one claim or its plan. They refer the claim to a reviewer."""
 
-_T = TypeVar("_T")
 Lock = Callable[[str | bytes], AbstractAsyncContextManager[None]]
 
 
@@ -54,13 +55,11 @@ class UnattendedPayer:
         self._settings = settings
         self._lock = lock
 
-    async def decide_new_claims(self) -> None:
+    async def decide_new_claims(self, job_items: JobItems | None = None) -> None:
         """Approve or refer each claim and request that has no response yet."""
         payer_id = self._session.identity
         claim_ids = await self._database.query(lambda tables: tables.unattended(payer_id).unanswered_ids())
-        if not claim_ids:
-            return
-        states = await client.look(self._session, claim_ids)
+        states = await client.look(self._session, claim_ids) if claim_ids else []
         submission_times = {
             claim_id: state.submitted_ms
             for claim_id, state in zip(claim_ids, states, strict=True)
@@ -69,12 +68,20 @@ class UnattendedPayer:
         # A claim that was unreadable at first is stored after newer ones. Claims of one block keep the stored order.
         new_ids = sorted(submission_times, key=submission_times.__getitem__)
         claims_by_card: defaultdict[bytes, list[KnownClaim]] = defaultdict(list)
-        for claim_id in new_ids[:ROUND_CLAIMS_MAX]:
+        limit = await job_items.page_size(ROUND_CLAIMS_MAX) if job_items and new_ids else ROUND_CLAIMS_MAX
+        for claim_id in new_ids[:limit]:
             if (claim := await self._database.claim(claim_id)) is not None:
                 claims_by_card[claim.look].append(claim)
-        await _run_each(list(claims_by_card.values()), self._decide_in_order)
+        await _run_each(
+            job_items,
+            list(claims_by_card),
+            lambda card_code: self._decide_in_order(claims_by_card[card_code]),
+            is_complete=len(new_ids) <= limit,
+        )
 
-    async def pay_batches(self, account_for: Callable[[bytes], Awaitable[Account]]) -> None:
+    async def pay_batches(
+        self, account_for: Callable[[bytes], Awaitable[Account]], job_items: JobItems | None = None
+    ) -> None:
         """Make one payment to each provider whose recent automatic approvals fill a batch."""
         async with self._lock("payments"):
             amounts_by_provider: defaultdict[bytes, list[AmountDue]] = defaultdict(list)
@@ -91,7 +98,7 @@ class UnattendedPayer:
                 if await self._hides_amounts(batch):
                     await self._payer.pay_due(batch, await account_for(provider))
 
-            await _run_each(list(amounts_by_provider), pay)
+            await _run_each(job_items, list(amounts_by_provider), pay)
 
     async def _hides_amounts(self, batch: Sequence[AmountDue]) -> bool:
         """Return whether a batch transfers money for enough different patients. An amount of zero hides nothing."""
@@ -183,20 +190,34 @@ class UnattendedPayer:
         return datetime.fromtimestamp(self._session.clock_ms / 1000, UTC)
 
 
-async def _run_each(subjects: Sequence[_T], work: Callable[[_T], Awaitable[None]]) -> None:
-    """Run the work for every subject, and only then raise the first error, so that one subject cannot block others."""
-    errors: list[Refused] = []
+async def _run_each(
+    job_items: JobItems | None,
+    subjects: Sequence[bytes],
+    work: Callable[[bytes], Awaitable[None]],
+    *,
+    is_complete: bool = True,
+) -> None:
+    """Run the work for each member card or provider. Outside a background job, the first error ends the run."""
 
-    async def run(subject: _T) -> None:
+    async def run(subject: bytes) -> None:
         try:
             await work(subject)
         except Refused as refusal:
             if refusal.code != "database.erased":  # An erasure has made the work unnecessary.
-                errors.append(refusal)
+                raise
 
-    await in_parts(subjects, run)
-    if errors:
-        raise errors[0]
+    if job_items is None:
+        for subject in subjects:
+            await run(subject)
+    else:
+        await job_items.for_each(
+            subjects,
+            run,
+            ItemId,
+            is_complete=is_complete,
+            items_at_once=SUBJECTS_AT_ONCE,
+            timeout_s=SUBJECT_TIMEOUT_S,
+        )
 
 
 def _is_new(state: Claim | None) -> bool:

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, LazyStore, Request, RouteError
+from consilium.appkit import Context, ItemId, JobContext, JobItems, LazyStore, Request, RouteError
 from consilium.applications.datasets import client, contract
 from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.errors import NOT_MET
@@ -17,7 +17,7 @@ from consilium.applications.datasets.model.payouts import SCHEMA_MODULE
 from consilium.applications.datasets.routes import bodies
 from consilium.client import in_parts
 from consilium.contracts.api import DAY_MS, ID_BYTES
-from consilium.formats import csv_reader, csv_writer, strict
+from consilium.formats import csv_reader, csv_writer
 from consilium.ledger.api import Refused
 
 
@@ -125,12 +125,15 @@ async def _collect_due_orders(context: JobContext) -> None:
         if order_entry.thing.owner == session.identity
         and order_entry.thing.state in ("accepted", "delivered")
     )
-    for order_id in sorted(order_ids):
+
+    async def collect(order_id: bytes) -> None:
         try:
             await client.collect(session, store, order_id)
         except Refused as refusal:
             if refusal.code != "datasets.not_possible":  # The order is not due, or is already collected.
-                strict.note(f"The order {order_id.hex()} was not collected: {refusal.words}")
+                raise
+
+    await JobItems(context, "datasets.payouts").for_each(sorted(order_ids), collect, ItemId)
 
 
 def _store(context: JobContext) -> LazyStore:

@@ -24,6 +24,7 @@ from consilium.applications.datasets.workflows import calls
 from consilium.client.custody import institutions
 from consilium.client.session import Session
 from consilium.contracts.kernel.earning import programme_of
+from consilium.database.jobs import failed_items
 from consilium.formats import strict
 from consilium.testkit.memory.network import code_of
 
@@ -134,24 +135,23 @@ async def test_collecting_an_order_is_idempotent_and_the_hourly_job_pays_its_pat
 
 @pytest.mark.parametrize("collect_orders", [False, True])
 async def test_the_hourly_job_collects_due_orders_only_if_the_settings_ask_for_it(
-    store: LazyStore, tmp_path: Path, collect_orders: bool
+    store: LazyStore, collect_orders: bool
 ) -> None:
     async with market(4) as town:
-        location, settings = (
-            StoreLocation(tmp_path / "datasets"),
-            bodies.Settings(collect_orders=collect_orders),
-        )
-        context: Any = SimpleNamespace(session=town.hospital, database=location, settings=settings)
+        database, settings = store._open(), bodies.Settings(collect_orders=collect_orders)
+        context: Any = SimpleNamespace(session=town.hospital, database=database, settings=settings)
         await sell(town, store, town.people[:2], "MONDO:0005105", 1000)
         await sell(town, store, town.people[2:], "MONDO:0005015", 1000)
-        unrecorded_id = await sell(town, None, town.people[:2], "MONDO:0005015", 1000)
+        await sell(town, None, town.people[:2], "MONDO:0005015", 1000)
         unanswered = await town.order(await town.offer())
         await client.deliver(town.hospital, unanswered.id, town.rows(), store=store)
-        with strict.collect() as notes:
-            await handlers.pay_patients(context)
+        await handlers.pay_patients(context)
         assert await town.has(town.hospital) == (1_600_00 if collect_orders else 0)
         assert amounts(town, store) == [[100_00] if collect_orders else []] * 4
-        assert [unrecorded_id.hex() in line for line in notes.lines] == ([True] if collect_orders else [])
+        database.prepare(failed_items.SCHEMA)
+        with database.read() as transaction:
+            codes = [row.code for row in transaction.execute(failed_items.ITEMS.select())]
+        assert codes == (["datasets.not_recorded"] if collect_orders else [])
 
 
 @pytest.mark.parametrize("has_validator", [False, True])

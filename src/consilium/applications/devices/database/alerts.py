@@ -263,14 +263,19 @@ def check_threshold(
         )
 
 
+def due_for_silence_check(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[PatientRef]:
+    """Return the patients whose check for missing data is due."""
+    columns = tables.WATCHES.c
+    query = sa.select(columns.patient).where(columns.check_ms <= now_ms).order_by(columns.check_ms)
+    return list(dict.fromkeys(transaction.execute(query.limit(limit)).scalars()))
+
+
 def find_silent(transaction: DatabaseTransaction, now_ms: int) -> tuple[list[PatientRef], list[PatientRef]]:
     """Return one page of the patients whose check is due, and those of them who need a missing-data alert.
 
     This changes nothing. To get the next page, first pass this one to `schedule_silence_checks`.
     """
-    columns = tables.WATCHES.c
-    query = sa.select(columns.patient).where(columns.check_ms <= now_ms).order_by(columns.check_ms)
-    patient_refs = list(dict.fromkeys(transaction.execute(query.limit(PATIENTS_PER_PAGE)).scalars()))
+    patient_refs = due_for_silence_check(transaction, now_ms, PATIENTS_PER_PAGE)
     if not patient_refs:
         return [], []
     transaction.load_keys(patient_refs)

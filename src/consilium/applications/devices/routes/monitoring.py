@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from consilium.appkit import JobContext
+from consilium.appkit import JobContext, JobItems
 from consilium.applications.devices.database import http_use, minutes
 from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.workflows.hub import Gateway
@@ -77,5 +77,5 @@ async def work(context: JobContext) -> None:
         state["minute"] = 0
     gateway, state["settings"] = (await start_monitoring(context)).gateway, context.settings
     if (minute := gateway.minute) != state["minute"] or await gateway.has_pending_alerts():
-        await gateway.tick()
+        await gateway.tick(job_items=JobItems(context, "devices.gateway"))
         state["minute"] = minute

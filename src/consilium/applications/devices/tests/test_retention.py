@@ -80,7 +80,7 @@ async def test_a_running_fhir_gateway_follows_a_changed_retention_period(pruned_
     async with network() as care:
         context: Any = SimpleNamespace(session=care.north, database=Path(DATABASE_FILE), state={})
         async with DeviceDatabase(context.database) as database:
-            context.state["book"] = database
+            context.state["book"], context.database = database, database.database
             await monitoring.start_monitoring(context)
             for days in (90, 3650, None):
                 context.settings, context.state["minute"] = Settings(days), 0

@@ -18,6 +18,7 @@ from datetime import tzinfo
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from consilium.appkit import ItemId, JobItems, Nature, nature_of
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.database import alerts, minutes
@@ -32,17 +33,23 @@ from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.errors import CLOCK_BEHIND
 from consilium.applications.devices.model.acceptance import Outcome
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
-from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
+from consilium.applications.devices.workflows.recording import (
+    DailyRecordResult,
+    all_of,
+    record_due,
+    record_in_job,
+)
 from consilium.client import Bookmark, Disclosure, RefusedByLedger, Session, erased_patients, log_disclosure
 from consilium.contracts.api import identity
-from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
-    from consilium.database import DatabaseTransaction
+    from consilium.database import DatabaseTransaction, PatientRef
 
 SILENCE_MINUTES: Final = 5
 """The interval between checks for silent devices."""
+SINGLE_CHECKS_MAX: Final = 100_000
+ALERTS_AT_ONCE: Final = 256
 ERASURE_CHECK_TIMEOUT_S: Final = 5.0
 CLOCK_MS_MAX: Final = 5 * MINUTE_MS
 """How far the gateway's clock may lag behind the network's."""
@@ -150,18 +157,22 @@ class Gateway:
         if erased_ids:
             await self._database.change(partial(mark_erased, patients=erased_ids))
 
-    async def tick(self, *, is_last: bool = False) -> TickResult:
+    async def tick(self, *, is_last: bool = False, job_items: JobItems | None = None) -> TickResult:
         """Raise alerts, anchor completed minutes, write due daily records and prune old data.
 
         With `is_last`, the current minute is anchored too. Raises Refused if the network is unreachable or a clock
-        is wrong.
+        is wrong. With `job_items`, an alert or a day that fails is stored, and the result lists no daily records.
         """
         async with self._database.exclusive():
-            alert_count = await self.submit_alerts()
+            alert_count = await self.submit_alerts(job_items)
             now_ms = await self.time_ms()
             root_count = await self.anchor(now_ms // MINUTE_MS + is_last)
             daily_records: Sequence[DailyRecordResult] = ()
-            if self._recorder is not None:
+            if self._recorder is not None and job_items is not None:
+                await record_in_job(
+                    self._recorder, self._database, self._owner, now_ms, job_items.part("days")
+                )
+            elif self._recorder is not None:
                 daily_records = await record_due(self._recorder, self._database, self._owner, now_ms)
             if self._retention is not None and (retention_ms := await self._retention()) is not None:
                 await self._database.change(partial(prune, now_ms=now_ms, retention_ms=retention_ms))
@@ -201,25 +212,34 @@ class Gateway:
         """Return whether an alert is waiting to be submitted. The caller should then not wait for the next minute."""
         return await self._database.ask(alerts.has_due)
 
-    async def submit_alerts(self) -> int:
+    async def submit_alerts(self, job_items: JobItems | None = None) -> int:
         """Check for silent devices, submit pending alerts to the ledger and return how many were submitted."""
         if self.minute >= self._silence_check_minute + SILENCE_MINUTES:
             now_ms = await self.time_ms()
             self._silence_check_minute = now_ms // MINUTE_MS
-            await self._check_missing_data(now_ms)
+            if job_items is None:
+                await self._check_missing_data(now_ms)
+            else:
+                await self._check_missing_data_in_job(now_ms, job_items.part("silence"))
         due_alerts = await self._database.ask(alerts.due)
         plan_ids_by_name = (
             {plan.name: plan.id for plan in await self._database.ask(alerts.plans)} if due_alerts else {}
         )
         for ended_plan in {alert.plan for alert in due_alerts} - plan_ids_by_name.keys():
             await self._database.change(partial(alerts.drop_plan, name=ended_plan))
-        return sum(
-            await all_of(
-                self._submit_alert(alert, plan_ids_by_name[alert.plan])
-                for alert in due_alerts
-                if alert.plan in plan_ids_by_name
+        due_alerts = [alert for alert in due_alerts if alert.plan in plan_ids_by_name]
+        outcomes: list[bool] = []
+
+        async def submit(alert: alerts.StoredAlert) -> None:
+            outcomes.append(await self._submit_alert(alert, plan_ids_by_name[alert.plan]))
+
+        if job_items is None:
+            await all_of(map(submit, due_alerts))
+        else:
+            await job_items.part("alerts").for_each(
+                due_alerts, submit, lambda alert: ItemId(alert.id, alert.person), items_at_once=ALERTS_AT_ONCE
             )
-        )
+        return sum(outcomes)
 
     async def _check_missing_data(self, now_ms: int) -> None:
         """Create alerts for devices that have stopped sending. Only the patients whose check is due are read."""
@@ -239,6 +259,25 @@ class Gateway:
             await self._database.change(
                 partial(alerts.schedule_silence_checks, patient_refs=due_patients, now_ms=now_ms)
             )
+
+    async def _check_missing_data_in_job(self, now_ms: int, job_items: JobItems) -> None:
+        """Check whole pages of patients. If a page fails, check the remaining patients one at a time."""
+
+        async def check(patient_ref: PatientRef) -> None:
+            await self._check_erasures(
+                await self._database.ask(partial(identities_of, patient_refs=[patient_ref]))
+            )
+            for step in (alerts.check_missing_data, alerts.schedule_silence_checks):
+                await self._database.change(partial(step, patient_refs=[patient_ref], now_ms=now_ms))
+
+        with suppress(Exception):  # The check of a single patient meets the error again, and stores it.
+            await self._check_missing_data(now_ms)
+        remaining = await self._database.ask(
+            partial(alerts.due_for_silence_check, now_ms=now_ms, limit=SINGLE_CHECKS_MAX)
+        )
+        await job_items.for_each(
+            remaining, check, lambda patient_ref: ItemId(patient_ref, patient_ref=patient_ref)
+        )
 
     async def _submit_alert(self, alert: alerts.StoredAlert, plan_id: bytes) -> bool:
         """Submit one alert and return whether it is now on the ledger."""
@@ -349,8 +388,4 @@ def _store_alert_status(
 
 def is_network_outage(refusal: Refused) -> bool:
     """Return whether an error means only that the network or the database is unavailable for now."""
-    return (
-        refusal.code in TRANSIENT
-        or refusal.code.partition(".")[0] in ("mempool", "rpc")
-        or refusal.code == "transaction.expired"
-    )
+    return nature_of(refusal) is not Nature.FINAL

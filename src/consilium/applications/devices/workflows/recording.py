@@ -12,6 +12,7 @@ from datetime import date
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
+from consilium.appkit import ItemId, JobItems, Nature, Retry, nature_of
 from consilium.applications.devices.database import alerts, assignments, device_names
 from consilium.applications.devices.database.days import (
     Day,
@@ -34,10 +35,9 @@ from consilium.client import (
     Together,
     corrections,
     import_records,
-    is_permanent_error,
     new_id,
 )
-from consilium.database import TRANSIENT
+from consilium.database import TRANSIENT  # noqa: F401 (its module declares `database.erased`)
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
 
 if TYPE_CHECKING:
@@ -47,8 +47,7 @@ CONCURRENT_DAYS: Final = 32
 """The number of days that are recorded concurrently."""
 RETRY_DELAY_MS: Final = 6 * 60 * 60 * 1000
 """The delay before retrying a day that the ledger rejected."""
-OUTAGE_PREFIXES: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
-"""Prefixes of error codes that indicate a problem with the network rather than with one day."""
+DAY_TIMEOUT_S: Final = 300.0
 OUTBOX_ENTRY_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
 
 _T = TypeVar("_T")
@@ -84,19 +83,59 @@ async def record_due(
     Refused if the network is unreachable. Nothing is lost, and the next call resumes.
     """
     all_results = await _resume(session, database, now_ms)
-    batching_session = Together(
+    batching_session, retry_ms = _batching(session), now_ms + RETRY_DELAY_MS
+    while due_days := await database.ask(partial(_due_days, now_ms=now_ms, limit=CONCURRENT_DAYS)):
+        batch_results = await all_of(
+            _unless_erased(_record_day(batching_session, database, owner, day, now_ms, retry_ms))
+            for day in due_days
+        )
+        all_results += [day_result for day_result in batch_results if day_result is not None]
+    return all_results
+
+
+async def record_in_job(
+    session: Session, database: DeviceDatabase, owner: Owner, now_ms: int, job_items: JobItems
+) -> None:
+    """Do the work of `record_due` in a background job. A day that fails stays due until the job retries it."""
+    batching_session = _batching(session)
+
+    async def record(day: Day) -> None:
+        outbox_entry = pending_days.get(day)
+        if outbox_entry is None or not await _resume_day(session, database, day, outbox_entry, now_ms):
+            day_result = await _record_day(batching_session, database, owner, day, now_ms, now_ms)
+            if day_result.record is None and day_result.refusal is not None:
+                raise day_result.refusal
+
+    success_count = CONCURRENT_DAYS
+    while success_count >= CONCURRENT_DAYS:
+        pending_days, limit = (
+            dict(await database.ask(_pending_days)),
+            await job_items.page_size(CONCURRENT_DAYS),
+        )
+        due_days = await database.ask(partial(_due_days, now_ms=now_ms, limit=limit))
+        success_count = await job_items.for_each(
+            [*pending_days, *due_days],
+            lambda day: _unless_erased(record(day)),
+            lambda day: ItemId(
+                day.person + f" {day.number} {day.sensitivity}".encode(), patient_ref=day.person
+            ),
+            is_complete=len(due_days) < limit,
+            items_at_once=CONCURRENT_DAYS,
+            timeout_s=DAY_TIMEOUT_S,
+            retry=lambda error: Retry(
+                first_s=RETRY_DELAY_MS / 1_000 if isinstance(error, RefusedByLedger) else 1
+            ),
+        )
+
+
+def _batching(session: Session) -> Session:
+    return Together(
         session.rpc,
         session.genesis,
         session.wallet,
         clock_ms=lambda: session.clock_ms,
         sender=session.identity,
     )
-    while due_days := await database.ask(lambda transaction: _due_days(transaction, now_ms)):
-        batch_results = await all_of(
-            _unless_erased(_record_day(batching_session, database, owner, day, now_ms)) for day in due_days
-        )
-        all_results += [day_result for day_result in batch_results if day_result is not None]
-    return all_results
 
 
 async def all_of(coroutines: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
@@ -128,7 +167,7 @@ async def _unless_erased(coroutine: Coroutine[Any, Any, _T]) -> _T | None:
 
 
 async def _record_day(
-    session: Session, database: DeviceDatabase, owner: Owner, day: Day, now_ms: int
+    session: Session, database: DeviceDatabase, owner: Owner, day: Day, now_ms: int, retry_ms: int
 ) -> DailyRecordResult:
     outbox_entry, patient, version = await database.change(lambda transaction: _begin_day(transaction, day))
     content = await database.ask(lambda transaction: content_of(transaction, day))
@@ -138,7 +177,7 @@ async def _record_day(
     )
 
     payload = Payload(bundle_bytes, daily_record.header(content), (day.sensitivity,), outbox_entry.record)
-    outbox = Outbox[Going](session, _DayOutbox(database, day, now_ms + RETRY_DELAY_MS))
+    outbox = Outbox[Going](session, _DayOutbox(database, day, retry_ms))
     try:
         await outbox.run(
             lambda persist: import_records(session, patient, [payload], keep_last=persist, unsorted=True),
@@ -147,21 +186,30 @@ async def _record_day(
     except Refused as refusal:
         if outbox.pending is not None or _is_outage(refusal):
             raise
-        await database.change(lambda transaction: _postpone(transaction, day, now_ms + RETRY_DELAY_MS))
+        await database.change(lambda transaction: _postpone(transaction, day, retry_ms))
         return DailyRecordResult(patient, content.day, None, version, refusal)
     return await _complete(session, database, outbox, day, outbox_entry)
 
 
 async def _resume(session: Session, database: DeviceDatabase, now_ms: int) -> list[DailyRecordResult]:
     """Resume the days that an earlier run left pending, and return those whose correction was rejected."""
-    results = []
-    for day, outbox_entry in await database.ask(_pending_days):
-        outbox = Outbox[Going](session, _DayOutbox(database, day, now_ms))
-        if not outbox_entry.transaction:
-            await database.change(partial(_postpone, day=day, until_ms=now_ms))
-        elif await outbox.resume(outbox_entry) is not None:
-            results.append(await _unless_erased(_complete(session, database, outbox, day, outbox_entry)))
+    results = [
+        await _resume_day(session, database, day, outbox_entry, now_ms)
+        for day, outbox_entry in await database.ask(_pending_days)
+    ]
     return [day_result for day_result in results if day_result is not None and day_result.refusal is not None]
+
+
+async def _resume_day(
+    session: Session, database: DeviceDatabase, day: Day, outbox_entry: Going, now_ms: int
+) -> DailyRecordResult | None:
+    """Complete a pending day if its record has committed. Otherwise make it due again, and return None."""
+    outbox = Outbox[Going](session, _DayOutbox(database, day, now_ms))
+    if not outbox_entry.transaction:
+        await database.change(partial(_postpone, day=day, until_ms=now_ms))
+    elif await outbox.resume(outbox_entry) is not None:
+        return await _unless_erased(_complete(session, database, outbox, day, outbox_entry))
+    return None
 
 
 async def _complete(
@@ -184,11 +232,10 @@ async def _complete(
 
 
 def _is_outage(refusal: Refused) -> bool:
-    if refusal.code in TRANSIENT:
-        return True
-    if isinstance(refusal, RefusedByLedger) or is_permanent_error(refusal):
+    """Return whether a day should wait for an error. A full quota may last for months, so that day is postponed."""
+    if isinstance(refusal, RefusedByLedger) or refusal.code == "quota.patient_full":
         return False
-    return refusal.code.partition(".")[0] in OUTAGE_PREFIXES
+    return nature_of(refusal) is not Nature.FINAL
 
 
 class _DayOutbox(NamedTuple):
@@ -234,12 +281,12 @@ def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.DayCo
     )
 
 
-def _due_days(transaction: DatabaseTransaction, now_ms: int) -> Sequence[Day]:
+def _due_days(transaction: DatabaseTransaction, now_ms: int, limit: int) -> Sequence[Day]:
     columns = tables.DAYS.c
     query = (
         tables.DAYS.select().where(columns.due_ms <= now_ms, columns.going.is_(None)).order_by(columns.due_ms)
     )
-    return [_day_of(transaction, row) for row in transaction.execute(query.limit(CONCURRENT_DAYS))]
+    return [_day_of(transaction, row) for row in transaction.execute(query.limit(limit))]
 
 
 def _pending_days(transaction: DatabaseTransaction) -> list[tuple[Day, Going]]:

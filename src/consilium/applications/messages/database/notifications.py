@@ -7,13 +7,10 @@ from typing import Final, NamedTuple
 import sqlalchemy as sa
 
 from consilium.applications.messages.database.schema import NOTIFICATIONS, SUBSCRIPTIONS
-from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction
 
 TIP: Final = ""
 """The value of the `thread` column in a notification about a health tip."""
-RETRY_MS: Final = 60_000
-RETRY_WINDOW_MS: Final = DAY_MS
 
 
 class QueuedNotification(NamedTuple):
@@ -69,10 +66,8 @@ def due(transaction: DatabaseTransaction, time_ms: int, limit: int) -> list[Queu
     ]
 
 
-def finish(
-    transaction: DatabaseTransaction, notification: QueuedNotification, time_ms: int, *, is_sent: bool
-) -> None:
-    """Remove a sent or expired notification, or schedule its retry.
+def finish(transaction: DatabaseTransaction, notification: QueuedNotification, *, is_sent: bool) -> None:
+    """Remove a sent notification, or else record who has already received it.
 
     If a newer message has queued the notification again, it is left unchanged.
     """
@@ -80,14 +75,13 @@ def finish(
         *_row_conditions(transaction, notification.patient, notification.thread),
         NOTIFICATIONS.c.queued_ms == notification.queued_ms,
     )
-    if is_sent or time_ms > notification.queued_ms + RETRY_WINDOW_MS:
+    if is_sent:
         transaction.execute(NOTIFICATIONS.delete().where(*conditions))
     elif transaction.execute(NOTIFICATIONS.select().where(*conditions)).first() is not None:
         packed_recipients = transaction.pack(
             transaction.database.patient_ref(notification.patient), notification.notified
         )
-        retry_update = NOTIFICATIONS.update().values(due_ms=time_ms + RETRY_MS, notified=packed_recipients)
-        transaction.execute(retry_update.where(*conditions))
+        transaction.execute(NOTIFICATIONS.update().values(notified=packed_recipients).where(*conditions))
 
 
 def _row_conditions(

@@ -2,28 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import Final
 
-from consilium.appkit import JobContext, deaths
+from consilium.appkit import ItemId, JobContext, JobItems, Retry, deaths
 from consilium.applications.messages.database import files, notifications, threads
-from consilium.applications.messages.errors import UNKNOWN_THREAD
+from consilium.applications.messages.errors import NOT_NOTIFIED, UNKNOWN_THREAD
 from consilium.applications.messages.model import Thread
 from consilium.applications.messages.routes.access import store_of
 from consilium.client import CertifiedState, notify
-from consilium.contracts.api import representation
+from consilium.contracts.api import DAY_MS, representation
 from consilium.ledger.api import Refused, StateReader
 
 NOTIFICATIONS_PER_RUN_MAX: Final = 32
+RETRY: Final = Retry(first_s=5.0, max_s=60.0)
+OVERDUE_AFTER_MS: Final = DAY_MS
 
 
 async def notify_patients(context: JobContext) -> None:
-    """Send the queued notifications. If a node is unreachable, the notification is retried for a day."""
-    store, time_ms = store_of(context), context.session.clock_ms
-    due_notifications = await store.run(
-        partial(notifications.due, time_ms=time_ms, limit=NOTIFICATIONS_PER_RUN_MAX)
+    """Send the queued notifications. One that cannot be delivered stays queued, and counts as failed after a day."""
+    store, time_ms, job_items = (
+        store_of(context),
+        context.session.clock_ms,
+        JobItems(context, "messages.notify"),
     )
+    limit = await job_items.page_size(NOTIFICATIONS_PER_RUN_MAX)
+    due_notifications = await store.run(partial(notifications.due, time_ms=time_ms, limit=limit))
 
     async def deliver(queued_notification: notifications.QueuedNotification) -> None:
         recipients = [
@@ -39,18 +43,30 @@ async def notify_patients(context: JobContext) -> None:
         updated_notification = queued_notification._replace(
             notified=(*queued_notification.notified, *notified_recipients)
         )
-        finish = partial(
-            notifications.finish,
-            notification=updated_notification,
-            time_ms=time_ms,
-            is_sent=notified_recipients == recipients,
+        is_sent = notified_recipients == recipients
+        await store.run(
+            partial(notifications.finish, notification=updated_notification, is_sent=is_sent), write=True
         )
-        await store.run(finish, write=True)
+        if not is_sent and time_ms > queued_notification.queued_ms + OVERDUE_AFTER_MS:
+            raise NOT_NOTIFIED()
+        if not is_sent:
+            raise Refused(
+                "institutions.unreached", "a recipient's institution did not accept the notification"
+            )
 
-    # A task group would wrap an outage in an ExceptionGroup, which the gateway logs as a bug.
-    for error in await asyncio.gather(*map(deliver, due_notifications), return_exceptions=True):
-        if error is not None:
-            raise error
+    await job_items.for_each(
+        due_notifications,
+        deliver,
+        lambda queued: ItemId(
+            queued.patient + f" {queued.thread} {queued.queued_ms}".encode(), queued.patient
+        ),
+        is_complete=len(due_notifications) < limit,
+        items_at_once=NOTIFICATIONS_PER_RUN_MAX,
+        retry=RETRY,
+        discard=lambda queued: store.run(
+            partial(notifications.finish, notification=queued, is_sent=True), write=True
+        ),
+    )
 
 
 async def expire_uploads(context: JobContext) -> None:

@@ -234,12 +234,11 @@ def test_a_reply_is_unread_for_each_reader_and_its_notification_is_retried(clini
 
     (pending,) = clinic.run(notifications.due, clinic.time_ms, 9)
     half_sent = pending._replace(notified=(ADA,))
-    clinic.run(notifications.finish, half_sent, clinic.time_ms, is_sent=False)
-    assert clinic.run(notifications.due, clinic.time_ms, 9) == []
-    clinic.time_ms += notifications.RETRY_MS
+    clinic.run(notifications.finish, half_sent, is_sent=False)
+    clinic.time_ms += 60_000
     assert clinic.run(notifications.due, clinic.time_ms, 9) == [half_sent]
     clinic.reply(thread)  # It arrives while the retry runs, and must not be lost.
-    clinic.run(notifications.finish, half_sent, clinic.time_ms, is_sent=True)
+    clinic.run(notifications.finish, half_sent, is_sent=True)
     assert clinic.run(notifications.due, clinic.time_ms, 9) == [(ADA, thread, clinic.time_ms, ())]
 
 

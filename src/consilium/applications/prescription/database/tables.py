@@ -139,11 +139,11 @@ class SlipTables:
         """Return the slips that name a patient's id on the ledger, each with its key in the table."""
         return [(row.key, self._unpack(row).kept) for row in self._transaction.rows_of(SLIPS, patient)]
 
-    def page_after(self, key: bytes, limit: int) -> list[tuple[bytes, Kept]]:
-        """Return the slips of known patients that follow a key in the table, each with its own key."""
+    def page_after(self, key: bytes, limit: int) -> list[tuple[bytes, PatientRef, Kept]]:
+        """Return the slips of known patients that follow a key in the table, each with its key and its patient."""
         query = SLIPS.select().where(SLIPS.c.key > key, SLIPS.c.patient.is_not(None))
         rows = self._transaction.execute(query.order_by(SLIPS.c.key).limit(limit)).all()
-        return [(row.key, self._unpack(row).kept) for row in rows]
+        return [(row.key, row.patient, self._unpack(row).kept) for row in rows]
 
     def merge(self, saved_slip: Saved) -> None:
         """Import an earlier release's file. If the slip is already saved, keep both names and the newer state."""

@@ -7,7 +7,17 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, LazyStore, Report, Request, Response, filing
+from consilium.appkit import (
+    Context,
+    ItemId,
+    JobContext,
+    JobItems,
+    LazyStore,
+    Report,
+    Request,
+    Response,
+    filing,
+)
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database import restrictions
@@ -26,7 +36,6 @@ from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, with_current_state
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE, SlipStore
 from consilium.applications.prescription.workflows.status_text import state_of
-from consilium.ledger.api import Refused
 
 FOLLOWED_SLIPS_MAX: Final = 500
 """The number of saved slips that one round of `follow` examines."""
@@ -111,25 +120,29 @@ async def follow(context: JobContext) -> None:
     )
     context.state["last followed slip"] = page[-1][0] if len(page) == FOLLOWED_SLIPS_MAX else b""
     session = context.session
-    open_slips = [
-        saved_slip
-        for _, saved_slip in page
+    open_slips = {
+        key: saved_slip
+        for key, _, saved_slip in page
         if (summary := saved_slip.seen)
         and summary.is_open
         and summary.clinic == session.identity.hex()
         and summary.until_ms > session.clock_ms
-    ]
-    state_keys = [saved_slip.slip().place(saved_slip.number) for saved_slip in open_slips]
+    }
+    state_keys = [saved_slip.slip().place(saved_slip.number) for saved_slip in open_slips.values()]
     entries = await session.states(contract.SLIPS, state_keys) if state_keys else []
-    for saved_slip, entry in zip(open_slips, entries, strict=True):
-        if entry is None:
-            try:
-                await _record_end(context, saved_slip)
-            except Refused as refusal:
-                if not refusal.code.startswith(
-                    "prescription."
-                ):  # An unreadable slip must not hold up the others.
-                    raise
+    changed_keys = {key for key, entry in zip(open_slips, entries, strict=True) if entry is None}
+
+    async def examine(item: ItemId) -> None:
+        if isinstance(item.key, bytes) and item.key in changed_keys:
+            await _record_end(context, open_slips[item.key])
+
+    # Unchanged slips are listed too, which clears the failure of one that a request has updated meanwhile.
+    await JobItems(context, "prescription.cancellations").for_each(
+        [ItemId(key, patient_ref=patient_ref) for key, patient_ref, _ in page],
+        examine,
+        lambda item: item,
+        is_complete=not last_key and len(page) < FOLLOWED_SLIPS_MAX,
+    )
 
 
 async def _record_end(context: JobContext, saved_slip: Kept) -> None:

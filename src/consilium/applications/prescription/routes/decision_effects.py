@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
-from consilium.appkit import JobContext, filing, members
+from consilium.appkit import ItemId, JobContext, JobItems, filing, members
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database import restrictions
@@ -60,13 +60,37 @@ def is_for(saved_slip: Kept, names: Collection[str], codes: Collection[str] = ()
 
 async def run(context: JobContext) -> None:
     """Take other members' notices, and apply the pending restrictions."""
-    store = store_of(context)
-    for notice in await store.run(partial(members.received, kinds=tuple(NOTICE_EFFECTS), limit=BATCH_ITEMS)):
-        await _take_notice(context, notice)
-    due = await store.run(partial(restrictions.due, now_ms=context.session.clock_ms, limit=BATCH_ITEMS))
-    _, refusals = await apply_all(context, due)
-    if refusals:
-        raise refusals[0]
+    store, job_items = store_of(context), JobItems(context, "prescription.decisions")
+
+    async def apply(restriction: Restriction) -> None:
+        await _apply(context, restriction)
+        await store.run(
+            partial(restrictions.note_attempt, restriction=restriction, retry_ms=None), write=True
+        )
+
+    outage: Refused | None = None
+    try:
+        limit = await job_items.part("notices").page_size(BATCH_ITEMS)
+        notices = await store.run(partial(members.received, kinds=tuple(NOTICE_EFFECTS), limit=limit))
+        await job_items.part("notices").for_each(
+            notices, partial(_take_notice, context), _notice_id, is_complete=len(notices) < limit
+        )
+    except Refused as refusal:  # A notice may need a custodian that is down, but a restriction does not.
+        outage = refusal
+    limit = await job_items.page_size(BATCH_ITEMS)
+    due = await store.run(partial(restrictions.due, now_ms=context.session.clock_ms, limit=limit))
+    await job_items.for_each(due, apply, _restriction_id, is_complete=len(due) < limit)
+    if outage is not None:
+        raise outage
+
+
+def _notice_id(notice: members.Notice) -> ItemId:
+    return ItemId(b"".join((notice.member, notice.subject, notice.kind.encode())), notice.patient)
+
+
+def _restriction_id(restriction: Restriction) -> ItemId:
+    """Identify a restriction by its decision, so that a new decision does not wait for a failed one."""
+    return ItemId(f"{restriction.order} {restriction.action} {restriction.decided_ms}", restriction.patient)
 
 
 async def apply_all(

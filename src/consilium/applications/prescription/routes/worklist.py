@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, Request, Response
+from consilium.appkit import Context, JobContext, JobItems, Request, Response
 from consilium.applications.prescription.database import deliveries
 from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
@@ -33,7 +33,7 @@ async def details(context: Context, request: Request) -> Response:
 async def maintain(context: JobContext) -> None:
     """Release the prescriptions of withdrawn orders, and delete expired deliveries and old orders."""
     pharmacy_orders, now_ms = PharmacyOrders.at(context.session, context.database), context.session.clock_ms
-    await pharmacy_orders.release_withdrawn()
+    await pharmacy_orders.release_in_job(JobItems(context, "prescription.orders"))
     await pharmacy_orders.store.run(lambda transaction: deliveries.sweep(transaction, now_ms), write=True)
 
 

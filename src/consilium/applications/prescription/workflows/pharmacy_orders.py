@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 from msgspec.structs import replace
 
-from consilium.appkit import LazyStore, Report
+from consilium.appkit import ItemId, JobItems, LazyStore, Report
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.model import permits, slip as slips
@@ -88,18 +88,31 @@ class PharmacyOrders:
                     _log.warning("prescription.order_not_accepted", code=refusal.code)
 
     async def release_withdrawn(self) -> None:
+        """Release withdrawn orders before a request lists the others. The background job reports those that fail."""
+        for order in await self._orders_in_state("withdrawn"):
+            try:
+                await self._release(order)
+            except Refused as refusal:
+                _log.warning("prescription.order_not_released", code=refusal.code)
+
+    async def release_in_job(self, job_items: JobItems) -> None:
         """Release the prescriptions whose orders the patients have withdrawn, and delete those orders."""
-        if not await self._orders_in_state("withdrawn"):
-            return
+        await job_items.for_each(
+            await self._orders_in_state("withdrawn"),
+            self._release,
+            lambda order: ItemId(order.id, order.patient),
+        )
+
+    async def _release(self, order: PharmacyOrder) -> None:
         async with self._exclusive():
-            for order in await self._orders_in_state("withdrawn"):
-                try:
-                    await self._release_if_held(slips.read(order.view))
-                except Refused as refusal:
-                    if refusal.code != contract.UNKNOWN.code:
-                        _log.warning("prescription.order_not_released", code=refusal.code)
-                        continue
-                await delivery.replace_order(self.store, order, None)
+            if order not in await self._orders_in_state("withdrawn"):
+                return  # A request has released it meanwhile.
+            try:
+                await self._release_if_held(slips.read(order.view))
+            except Refused as refusal:
+                if refusal.code != contract.UNKNOWN.code:
+                    raise
+            await delivery.replace_order(self.store, order, None)
 
     async def mark_ready(self, status: SlipStatus) -> None:
         """Tell the patient that a prescription can be collected. Raises Refused `prescription.not_the_holder`."""

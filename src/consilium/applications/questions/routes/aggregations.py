@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, Request
+from consilium.appkit import Context, ItemId, JobContext, JobItems, Request
 from consilium.applications.questions import client
 from consilium.applications.questions.client.secure import reports
 from consilium.applications.questions.contract import version_2
@@ -20,6 +20,7 @@ from consilium.ledger.api import Refused
 INTERVAL_S: Final = 3.0
 WAIT_S: Final = 10.0
 """How long one run of the job waits for the other institutions of a running aggregation."""
+AGGREGATION_TIMEOUT_S: Final = 3_600.0
 
 
 async def list_aggregations(context: Context, _request: Request) -> list[bodies.Aggregation]:
@@ -58,22 +59,18 @@ async def decide(context: Context, request: Request) -> bodies.Aggregation:
 
 
 async def advance(context: JobContext) -> None:
-    """Run the pending rounds of every aggregation that the institution has joined.
-
-    If one aggregation fails, the others still run, and the last error is raised at the end.
-    """
+    """Run the pending rounds of every aggregation that the institution has joined."""
     session, store = context.session, context.state.setdefault("store", store_of(context))
-    failure: Refused | None = None
-    for aggregation_id in await store.aggregations(lambda tables: tables.unfinished()):
-        try:
-            aggregation = await reports.read_aggregation_state(session, aggregation_id)
-            status = version_2.status_of(aggregation, await session.tip_ms())
-            if status != "joining":
-                await client.contribute(session, aggregation_id, store, WAIT_S)
-        except Refused as refusal:
-            failure = refusal
-    if failure is not None:
-        raise failure
+
+    async def contribute(aggregation_id: bytes) -> None:
+        aggregation = await reports.read_aggregation_state(session, aggregation_id)
+        if version_2.status_of(aggregation, await session.tip_ms()) != "joining":
+            await client.contribute(session, aggregation_id, store, WAIT_S)
+
+    aggregation_ids = await store.aggregations(lambda tables: tables.unfinished())
+    await JobItems(context, "questions.rounds").for_each(
+        aggregation_ids, contribute, ItemId, timeout_s=AGGREGATION_TIMEOUT_S
+    )
 
 
 async def _describe(session: Session, aggregation_id: bytes) -> bodies.Aggregation:

@@ -18,7 +18,18 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, Request, Response, managed_session
+from consilium.appkit import (
+    Context,
+    ItemId,
+    JobContext,
+    JobItems,
+    Nature,
+    Request,
+    Response,
+    Retry,
+    managed_session,
+    nature_of,
+)
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY, NEEDS_RECEPTION
 from consilium.applications.recovery.routes.patients import (
@@ -35,7 +46,8 @@ from consilium.ledger.api import Refused
 
 APPLICATION: Final = "reception"
 CLAIM_LIFETIME_MS: Final = contract.LIFETIME_MS + 24 * 60 * 60 * 1000
-RETRY_PAUSE_MS: Final = 30_000
+RETRY: Final = Retry(first_s=30.0)
+HANDOVER_TIMEOUT_S: Final = 600.0
 FROM_HOME: Final = "home:"
 """The prefix of a stored claim that came with an invitation or a login, so that nobody here has seen the patient."""
 FINAL_ERRORS: Final = ("death.", "identity.", "records.", "recovery.", "sealing.", "takeover.")
@@ -84,19 +96,24 @@ async def advance(context: JobContext) -> None:
     """Run the background job for managed accounts with an open recovery: back up their sensitivity categories, and hand
     each account to the patient's device once the device's key is approved.
     """
-    now_ms = context.session.clock_ms
-    previous_attempts: dict[tuple[bytes, int | None], int | None] = context.state.get("enrolments", {})
-    # For each stage of an open proposal, this holds the time of the next attempt, or None if nothing is left to do.
-    next_attempts = {}
-    for patient, proposal in await open_recoveries(context):
-        stage = (proposal.key, proposal.ready_ms)
-        next_attempts[stage] = due_ms = previous_attempts.get(stage, 0)
-        if due_ms is not None and due_ms <= now_ms:
-            next_attempts[stage] = now_ms + RETRY_PAUSE_MS
-            with suppress(Refused):
-                await _advance(context, patient, proposal)
-                next_attempts[stage] = None
-    context.state["enrolments"] = next_attempts
+    proposals_by_stage = {
+        ItemId(patient + proposal.key + f" {proposal.ready_ms}".encode(), patient): (patient, proposal)
+        for patient, proposal in await open_recoveries(context)
+    }
+    finished_stages = context.state.get("enrolments", set()) & proposals_by_stage.keys()
+    context.state["enrolments"] = finished_stages
+
+    async def advance_stage(stage: ItemId) -> None:
+        await _advance(context, *proposals_by_stage[stage])
+        finished_stages.add(stage)
+
+    await JobItems(context, "recovery.enrol").for_each(
+        [stage for stage in proposals_by_stage if stage not in finished_stages],
+        advance_stage,
+        lambda stage: stage,
+        timeout_s=HANDOVER_TIMEOUT_S,
+        retry=RETRY,
+    )
 
 
 async def _advance(context: JobContext, patient: bytes, proposal: contract.Recovery) -> None:
@@ -124,7 +141,7 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
         encrypted_claim = base64.b64decode(stored_claim.removeprefix(FROM_HOME))
         await handover.hand_over(patient_session, handover.open_claim(session, encrypted_claim))
     except Refused as refusal:
-        if not refusal.code.startswith(FINAL_ERRORS):
+        if nature_of(refusal) is not Nature.FINAL or not refusal.code.startswith(FINAL_ERRORS):
             raise
     await client.cancel(session, patient, key)
 

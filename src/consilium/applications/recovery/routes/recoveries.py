@@ -11,14 +11,25 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Context, JobContext, Request, Response, RouteError, managed_session
+from consilium.appkit import (
+    Context,
+    ItemId,
+    JobContext,
+    JobItems,
+    Request,
+    Response,
+    Retry,
+    RouteError,
+    managed_session,
+)
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.errors import NOT_ENROLLED, WRONG_NUMBER
 from consilium.applications.recovery.routes.patients import Id, require_own_patient
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session, events_of
 
 NUMBER_DIGITS: Final = 12
-REFUSED_PAUSE_MS: Final = 60 * 60 * 1000
+RETRY_REJECTED: Final = Retry(first_s=3_600.0)
+"""The ledger rejects a completion if a veto came first, an approver no longer qualifies, or the patient has died."""
 CERTIFIED_WITHIN_MS: Final = 10 * 60 * 1000
 """Certified state lags behind events, so a patient without a visible proposal is still watched for this long."""
 
@@ -160,20 +171,16 @@ async def cancel(context: Context, request: Request) -> Response:
 async def complete_due(context: JobContext) -> None:
     """Complete the recoveries that this institution has approved and whose waiting period has ended."""
     session = context.session
-    retry_times: dict[bytes, int] = context.state.get("refused", {})
-    retry_times = context.state["refused"] = {
-        key: retry_ms for key, retry_ms in retry_times.items() if session.clock_ms < retry_ms
-    }
-    for patient, proposal in await open_recoveries(context):
-        if (
-            proposal.ready_ms is None
-            or session.identity not in proposal.approved_by
-            or proposal.key in retry_times
-        ):
-            continue
-        if proposal.ready_ms <= await session.tip_ms():
-            try:
-                await client.complete(session, patient, proposal.key)
-            except RefusedByLedger:
-                # Another institution or a veto came first, an approver no longer qualifies, or the patient has died.
-                retry_times[proposal.key] = session.clock_ms + REFUSED_PAUSE_MS
+    ready_recoveries = [
+        (patient, proposal.key)
+        for patient, proposal in await open_recoveries(context)
+        if proposal.ready_ms is not None
+        and session.identity in proposal.approved_by
+        and proposal.ready_ms <= await session.tip_ms()
+    ]
+    await JobItems(context, "recovery.complete").for_each(
+        ready_recoveries,
+        lambda recovery: client.complete(session, *recovery),
+        lambda recovery: ItemId(b"".join(recovery), recovery[0]),
+        retry=lambda error: RETRY_REJECTED if isinstance(error, RefusedByLedger) else Retry(first_s=1.0),
+    )

@@ -140,6 +140,7 @@ async def test_a_block_a_death_an_outage_and_an_erasure_earn_nothing(database):
             await code_of(clinic.check_at(goals.first_check_ms(clinic.session.clock_ms)))
             == "gateway.unreachable"
         )
+        await clinic.check_at(clinic.session.clock_ms)  # The next run continues with the other participants.
         assert [clinic.outcomes(patient) for patient in patients] == [["unknown"], [], [], [], []]
         assert departed not in clinic.reads
         assert clinic.call(erased).revision == 0
@@ -151,8 +152,11 @@ async def test_a_block_a_death_an_outage_and_an_erasure_earn_nothing(database):
 async def test_a_chart_that_breaks_the_rules_does_not_block_the_others(database):
     async with clinic_with(database, ADA, BEN) as clinic:
         clinic.people[ADA] = OverflowError()
-        with pytest.raises(OverflowError):
-            await clinic.check_at(goals.first_check_ms(clinic.session.clock_ms))
+        await clinic.check_at(goals.first_check_ms(clinic.session.clock_ms))
+        await clinic.check_at(clinic.session.clock_ms + 2 * checks.RETRY_MS)
+        assert sorted(clinic.reads) == sorted(
+            [ADA, BEN]
+        )  # An extra read would reveal the failure on the ledger.
         assert (clinic.outcomes(ADA), clinic.outcomes(BEN)) == ([], ["met"])
         assert clinic.call(ADA).next_check_ms == clinic.call(BEN).next_check_ms
 

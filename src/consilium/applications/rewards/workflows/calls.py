@@ -20,6 +20,7 @@ from consilium.applications.rewards.model.goals import (
     Offer,
     Participant,
     first_check_ms,
+    next_check_ms,
 )
 from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused
@@ -36,12 +37,13 @@ def status(transaction: DatabaseTransaction, request: PatientRequest) -> GoalSta
     offer = store.get_offer(transaction) if request.is_registered else Offer()
     if (participant := store.get(transaction, request.patient)) is None:
         return GoalStatus(offer.programme.hex(), offer.goals)
+    is_overdue = participant.due_ms is not None and participant.due_ms < request.time_ms
     return GoalStatus(
         offer.programme.hex(),
         offer.goals,
         participant.goals,
         participant.revision,
-        participant.due_ms,
+        next_check_ms(request.time_ms) if is_overdue else participant.due_ms,
         participant.results,
     )
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consilium.appkit import JobContext, LazyStore
+from consilium.appkit import ItemId, JobContext, JobItems, LazyStore, Retry
 from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.database import SCHEMA_MODULE, goals as store
 from consilium.applications.rewards.model import codes, goal_rules, goals
@@ -35,40 +35,45 @@ RETRY_MS: Final = 3_600_000
 async def run(context: JobContext) -> None:
     """Check the participants who are due. If a chart is unavailable, its check is repeated later."""
     session, now_ms = context.session, context.session.clock_ms
-    database = LazyStore(context.database, SCHEMA_MODULE)
-    participants = await database.run(partial(store.due, now_ms=now_ms, limit=PARTICIPANTS_PER_RUN_MAX))
-    if not participants:
-        return
-    offered_goals, month_end = await _payable_goals(session, database), goals.previous_month_end(now_ms)
+    database, job_items = LazyStore(context.database, SCHEMA_MODULE), JobItems(context, "rewards.goals")
+    limit = await job_items.page_size(PARTICIPANTS_PER_RUN_MAX)
+    participants = await database.run(partial(store.due, now_ms=now_ms, limit=limit))
+    offered_goals = await _payable_goals(session, database) if participants else ()
+    month_end, due_ms = goals.previous_month_end(now_ms), goals.next_check_ms(now_ms)
     month = f"{month_end:%Y-%m}"
-    failure: Exception | None = None
-    if offered_goals:
-        await _confirm_codes(session, participants, month)
-    for participant in participants:
+    unconfirmed = participants.copy() if offered_goals else []
+
+    async def check(patient: bytes) -> None:
+        while (
+            unconfirmed
+        ):  # This waits for the first check, because a failed participant is listed on other days too.
+            await _confirm_codes(session, unconfirmed[:PARTICIPANTS_PER_RUN_MAX], month)
+            del unconfirmed[:PARTICIPANTS_PER_RUN_MAX]
         outcomes: dict[Goal, Outcome] = {}
-        accounts, due_ms = frozenset[bytes](), goals.next_check_ms(now_ms)
+        accounts = frozenset[bytes]()
         # The patient may have opted out while the other charts were read.
-        current = await database.run(partial(store.get, patient=participant.patient))
+        current = await database.run(partial(store.get, patient=patient))
         if checked_goals := [goal for goal in (current.goals if current else ()) if goal in offered_goals]:
-            try:
-                outcomes, accounts = await _check(context, participant.patient, checked_goals, month_end)
-            except Refused as refusal:
-                failure, due_ms = refusal, min(due_ms, now_ms + RETRY_MS)
-            except Exception as error:  # noqa: BLE001 - One chart must not block the others. It is raised below.
-                failure = error
+            outcomes, accounts = await _check(context, patient, checked_goals, month_end)
         save = partial(
-            _save,
-            patient=participant.patient,
-            month=month,
-            outcomes=outcomes,
-            accounts=accounts,
-            due_ms=due_ms,
+            _save, patient=patient, month=month, outcomes=outcomes, accounts=accounts, due_ms=due_ms
         )
         if await database.run(save, write=True):
             with suppress(Refused):  # The patient also finds the code in the portal.
-                await notify(session, participant.patient, representatives=False)
-    if failure is not None:
-        raise failure
+                await notify(session, patient, representatives=False)
+
+    def delay_after(error: BaseException) -> Retry:
+        """A bug may depend on the chart's content, which an extra read would reveal. It waits for the next check."""
+        retry_ms = min(due_ms, now_ms + RETRY_MS) if isinstance(error, Refused) else due_ms
+        return Retry(first_s=(retry_ms - session.clock_ms) / 1_000)
+
+    await job_items.for_each(
+        [participant.patient for participant in participants],
+        check,
+        lambda patient: ItemId(patient, patient),
+        is_complete=len(participants) < limit,
+        retry=delay_after,
+    )
 
 
 async def _payable_goals(session: Session, database: LazyStore) -> tuple[Goal, ...]:

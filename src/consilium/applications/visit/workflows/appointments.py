@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from consilium.appkit import JobContext, care, filing, hooks
+from consilium.appkit import ItemId, JobContext, JobItems, care, filing, hooks
 from consilium.applications.visit import client, contract, database as store
 from consilium.applications.visit.client import BookingToken, Letter, ListedOffer, VisitDetails
 from consilium.applications.visit.formats import fhir
@@ -159,18 +159,33 @@ async def reserve_slot(
 async def refresh(session: Session, database: Database, visit_ids: Sequence[bytes]) -> list[Appointment]:
     """Update the appointments of these visits from the ledger, and return those that are not pending."""
     stored = await read(database, lambda transaction: store.of_visits(transaction, visit_ids))
-    active = [entry for entry in stored if entry.status in ACTIVE_STATUSES and not entry.is_walk_in]
-    visits = await session.states(contract.VISITS, [entry.visit for entry in active]) if active else []
     has_changes = False
-    for appointment, visit in zip(active, visits, strict=True):
-        if appointment.status == "pending":
-            has_changes |= await _confirm(session, database, appointment, visit)
-        elif visit is not None and model.following(appointment, visit) != appointment:
-            await _follow(session, database, appointment.visit, visit)
-            has_changes = True
+    for appointment, visit in await _with_visits(session, stored):
+        has_changes |= await _update(session, database, appointment, visit)
     if has_changes:
         stored = await read(database, lambda transaction: store.of_visits(transaction, visit_ids))
     return [appointment for appointment in stored if appointment.status != "pending"]
+
+
+async def _with_visits(
+    session: Session, appointments: Sequence[Appointment]
+) -> list[tuple[Appointment, contract.Visit | None]]:
+    """Return the appointments that the ledger can still change, each with its visit."""
+    active = [entry for entry in appointments if entry.status in ACTIVE_STATUSES and not entry.is_walk_in]
+    visits = await session.states(contract.VISITS, [entry.visit for entry in active]) if active else []
+    return list(zip(active, visits, strict=True))
+
+
+async def _update(
+    session: Session, database: Database, appointment: Appointment, visit: contract.Visit | None
+) -> bool:
+    """Make an appointment agree with its visit, and return whether it has changed."""
+    if appointment.status == "pending":
+        return await _confirm(session, database, appointment, visit)
+    if visit is None or model.following(appointment, visit) == appointment:
+        return False
+    await _follow(session, database, appointment.visit, visit)
+    return True
 
 
 async def follow_ledger(context: JobContext) -> None:
@@ -180,13 +195,27 @@ async def follow_ledger(context: JobContext) -> None:
     """
     session, database = context.session, context.database
     cursor: EventCursor | None = context.state.pop("cursor", None)
+    entries: list[tuple[Appointment, contract.Visit | None]] = []
     if await read(database, lambda transaction: store.has_status(transaction, ACTIVE_STATUSES)):
         statuses = ACTIVE_STATUSES if cursor is None else ("pending",)
         cursor = cursor or await EventCursor.from_now(session.rpc, [contract.CHANGED.name], session.identity)
-        visit_ids = {_visit_of(event) async for event in cursor.read()}
+        visit_ids = {_visit_of(event) async for event in cursor.read()} | context.state.get(
+            "unfinished", set()
+        )
         appointments = await read(database, lambda transaction: store.with_status(transaction, statuses))
-        await refresh(session, database, sorted(visit_ids | {entry.visit for entry in appointments}))
+        visit_ids.update(entry.visit for entry in appointments)
+        stored = await read(database, lambda transaction: store.of_visits(transaction, sorted(visit_ids)))
+        entries = await _with_visits(session, stored)
         context.state["cursor"] = cursor
+    unfinished_ids = context.state["unfinished"] = {appointment.visit for appointment, _ in entries}
+
+    async def update(entry: tuple[Appointment, contract.Visit | None]) -> None:
+        await _update(session, database, *entry)
+        unfinished_ids.discard(entry[0].visit)
+
+    await JobItems(context, "visit.appointments").for_each(
+        entries, update, lambda entry: ItemId(entry[0].visit, entry[0].patient)
+    )
     if context.state.get("day") != (today := session.clock_ms // DAY_MS):
         await write(database, lambda transaction: store.expire(transaction, session.clock_ms))
         context.state["day"] = today
