@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 from typing import Any, Final
 
 import structlog
@@ -13,7 +12,7 @@ from consilium.appkit import plugins
 from consilium.appkit.node_jobs import NodeContext
 from consilium.contracts.network import rules
 from consilium.ledger.errors import Refused
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 
 INTERVAL_MS: Final = 30_000
 TICK_S: Final = 1.0
@@ -29,13 +28,9 @@ class ApplicationJobs:
         self._context = context
         self._problems: dict[str, Sequence[Refused]] = {}
 
-    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the background tasks by name. Each can fail independently."""
-        return {
-            f"job of {name}": partial(self._repeat, name)
-            for name, plugin in plugins.installed().items()
-            if plugin.manifest.node_job
-        }
+    def jobs(self) -> list[Periodic]:
+        """Declare one job for each application that has a node job."""
+        return [self._job(name) for name, plugin in plugins.installed().items() if plugin.manifest.node_job]
 
     def status(self) -> dict[str, Any]:
         """Return the `applications` section of `NodeApi.status`."""
@@ -46,15 +41,14 @@ class ApplicationJobs:
         ]
         return {"problems": problems, "warning": "; ".join(problem["detail"] for problem in problems)}
 
-    async def _repeat(self, name: str) -> None:
+    def _job(self, name: str) -> Periodic:
         plugin, context = plugins.installed()[name], self._context
-        due_ms = context.clock_ms() + TICK_S * 1_000
+        due_ms = 0
 
         async def run_if_due() -> None:
             nonlocal due_ms
             if (now_ms := context.clock_ms()) < due_ms:
                 return
-            due_ms = now_ms + INTERVAL_MS
             active_contracts = await asyncio.to_thread(rules.in_force, context.state(), now_ms)
             problems: Sequence[Refused] = ()
             if any(contract.name == name for contract in active_contracts):
@@ -64,6 +58,6 @@ class ApplicationJobs:
             for problem in problems:
                 if problem.code not in reported_codes:
                     _log.warning(problem.code, reason=problem.detail)
-            self._problems[name] = problems
+            self._problems[name], due_ms = problems, now_ms + INTERVAL_MS
 
-        await periodically(TICK_S, run_if_due, wait_first=True)
+        return Periodic(f"job of {name}", TICK_S, run_if_due)

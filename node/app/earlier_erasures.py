@@ -17,7 +17,8 @@ from consilium.config.backup_status import EARLIER_ERASURES_FILE
 from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
 from consilium.runtime.files import write_atomically
-from consilium.runtime.periodic import Pause, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
 from consilium.storage.chain import ChainStore
 
 PAGE_ROWS: Final = 1_000
@@ -55,13 +56,13 @@ class EarlierErasures:
         self._remaining_patients: dict[bytes, bool] = {}
         """The patients in the order of their turns, each with True if the ledger has erased the whole patient."""
 
-    async def run(self) -> None:
-        """Work until cancelled. An error ends the task, so the node's status reports it until a restart succeeds."""
+    def job(self) -> Periodic:
+        """Declare the job that takes the steps."""
 
         async def work() -> Pause | None:
             return Pause(PAUSE_S) if not self._is_finished and await asyncio.to_thread(self.step) else None
 
-        await periodically(IDLE_S, work)
+        return Periodic("erasures of earlier releases", IDLE_S, work, wait_first=False)
 
     def step(self) -> bool:
         """Read one page of the state or handle one patient, and return whether more work is ready. This blocks.

@@ -7,7 +7,7 @@ directory and private data.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -50,6 +50,7 @@ from consilium.node.services.private_data.service import PrivateDataService
 from consilium.node.services.private_data.sweep import PrivateDataSweep
 from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.node.services.submitter import Submitter
+from consilium.runtime.jobs import BackgroundJob, Service
 from consilium.storage.chain import ChainStore
 from consilium.storage.vault.anchors import AnchorIndex
 
@@ -83,7 +84,7 @@ class Institution:
         )
         store = lost_erasures.chain  # Every service must obey the erasures that a recovery has lost.
         self._config, self._wallet, self._chain = config, resources.wallet, store
-        self._clock = resources.clock
+        self._clock, self._has_recovered = resources.clock, bool(resources.recovery.recoveries)
         self._summaries: SummaryService | None = None
         if resources.wallet is not None:
             self._summaries = SummaryService(
@@ -233,7 +234,7 @@ class Institution:
                 clock=resources.clock,
             )
 
-        self.jobs = ApplicationJobs(
+        self.applications = ApplicationJobs(
             NodeContext(lambda: store.state, resources.clock, None if submitter is None else submitter.submit)
         )
         self.staff: StaffDirectory | None = None
@@ -256,27 +257,35 @@ class Institution:
         """Return the count and size of stored private data, for `NodeApi.status`."""
         return self._private_data_index.totals._asdict()
 
-    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the background tasks by name. Each can fail independently."""
-        tasks_by_name = {
-            **self.custody.parts(),
-            **self.jobs.parts(),
-            "oversight": self.oversight.run,
-            "private data forwarding": self.letters.run,
-            "private data repair": self.private_data_repair.run,
-            "private data sweep": self._private_data_sweep.run,
-        }
+    def jobs(self) -> list[BackgroundJob]:
+        """Declare the background jobs. Each can fail independently."""
+        jobs: list[BackgroundJob] = [
+            *self.custody.jobs(),
+            *self.applications.jobs(),
+            self.custody.lost_erasures.requests.job(
+                lambda: self.custody.current, self._tell_of_lost_request, needs_copies=self._has_recovered
+            ),
+            self.oversight.job(),
+            Service("private data forwarding", self.letters.run),
+            *self.private_data_repair.jobs(),
+            self._private_data_sweep.job(),
+        ]
         if self._committer is not None:
-            tasks_by_name["local read log committer"] = self._committer.run
+            jobs.append(self._committer.job())
         if self._notifications is not None:
-            tasks_by_name |= self._notifications.parts()
-        if self._retention is not None:
-            tasks_by_name["retention expiry"] = self._retention.run
-        if self.database is not None:
-            tasks_by_name["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
-            tasks_by_name["row expiry"] = RowExpiry(self.database, self._clock).run
-            tasks_by_name["erasures of earlier releases"] = self._earlier_erasures(self.database).run
-        return tasks_by_name
+            jobs += self._notifications.jobs()
+        if self.database is not None and self._retention is not None:
+            jobs += [
+                self._retention.job(self.database, self._clock),
+                ClaimedAccounts(self._chain, self.database, self._clock).job(),
+                RowExpiry(self.database, self._clock).job(),
+                self._earlier_erasures(self.database).job(),
+            ]
+        return jobs
+
+    def _tell_of_lost_request(self, requester: bytes) -> None:
+        if self._notifications is not None:
+            self._notifications.tell_of_lost_request(requester)
 
     def _earlier_erasures(self, database: LazyDatabase) -> EarlierErasures:
         """Build the task that completes earlier erasures. It needs the current state, and creates no database."""

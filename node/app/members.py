@@ -20,8 +20,8 @@ from consilium.node.consensus.membership import (
 )
 from consilium.node.stores.state_scan import search
 from consilium.p2p.mesh import Mesh
+from consilium.runtime.jobs import Periodic
 from consilium.runtime.logging.setup import register_log_names
-from consilium.runtime.periodic import periodically
 
 NAMES_EVERY_S: Final = 3_600.0
 """The interval between state scans for member names.
@@ -76,13 +76,13 @@ class Members:
         if self._grace.is_due(asyncio.get_running_loop().time()):
             self.admit(mesh)
 
-    async def read_names(self) -> None:
-        """Periodically read from state the names of members that are not in the configuration."""
+    def names_job(self) -> Periodic:
+        """Declare the job that reads from state the names of members that are not in the configuration."""
 
         async def read() -> None:
             self.update_names(await self._voted_names())
 
-        await periodically(NAMES_EVERY_S, read)
+        return Periodic("member names", NAMES_EVERY_S, read, wait_first=False)
 
     async def _voted_names(self) -> dict[bytes, str]:
         current_members = await asyncio.to_thread(members, self._executor, self._peers)

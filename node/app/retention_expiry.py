@@ -13,15 +13,15 @@ from consilium.contracts.erasure import retention_rules
 from consilium.contracts.erasure.erasure_types import CARRIED
 from consilium.contracts.kernel import keys
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
-from consilium.ledger.errors import Refused
-from consilium.runtime.periodic import Failure, Tolerance, periodically, when_changed
-from consilium.runtime.retry import Retry
+from consilium.database.lazy import LazyDatabase
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause, when_changed
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 from consilium.storage.vault.anchors import BEFORE_ALL
 
 ROUND_EVERY_S: Final = 2.0
-BACKOFF: Final = Retry(first_s=4.0, max_s=60.0)
+JOB: Final = "retention expiry"
 FIRST_EVENTS: Final = 8
 """How many of an erasure's events are read. Those of its request and its restoration precede the attestations."""
 
@@ -84,6 +84,8 @@ class RetentionExpiry:
         self._ends_on_withdrawal = ends_on_withdrawal
         self._has_recovered = has_recovered
         self._ends_by_patient: dict[bytes, list[int]] = {}
+        self._unchecked_patients: set[bytes] = set()
+        """The patients for whom `has_key` has not been asked since the start."""
         self._watch_count = 0
         self._loaded_rules: list[retention_rules.RetentionRule] | None = None
 
@@ -97,16 +99,26 @@ class RetentionExpiry:
             self._ends_by_patient[patient] = sorted(ends_by_rule.values())
             self._watch_count += 1
 
-    def round(self) -> None:
-        """Erase the data whose retention periods have ended. This call blocks, and errors from `erase` propagate."""
+    def due_patients(self) -> list[bytes]:
+        """Return the patients for whom `expire` has work. This call blocks."""
         state = self._chain.state
         if self._has_recovered or retention_rules.RULES.get(state) is not None:
             self._load([rule for rule in retention_rules.rules_in(state) if rule.holder == self._institution])
         now_ms = self._chain.tip.time_ms
-        for patient, end_times_ms in self._ends_by_patient.copy().items():
-            if end_times_ms and end_times_ms[0] <= now_ms:
-                self._erase(patient)
-                end_times_ms[:] = [end_ms for end_ms in end_times_ms if end_ms > now_ms]
+        return [
+            patient
+            for patient, end_times_ms in self._ends_by_patient.copy().items()
+            if patient in self._unchecked_patients or (end_times_ms and end_times_ms[0] <= now_ms)
+        ]
+
+    def expire(self, patient: bytes) -> None:
+        """Erase a patient's data whose retention periods have ended. This blocks, and errors from `erase` propagate."""
+        now_ms, end_times_ms = self._chain.tip.time_ms, self._ends_by_patient[patient]
+        has_ended = bool(end_times_ms) and end_times_ms[0] <= now_ms
+        if has_ended or (patient in self._unchecked_patients and self._has_key(patient)):
+            self._erase(patient)
+        end_times_ms[:] = [end_ms for end_ms in end_times_ms if end_ms > now_ms]
+        self._unchecked_patients.discard(patient)
 
     def _load(self, rules: list[retention_rules.RetentionRule]) -> None:
         """Read the schedule from the state at the start, and again if a changed rule can affect it."""
@@ -114,21 +126,29 @@ class RetentionExpiry:
             for _, key, _ in self._chain.state_rows():
                 if key[:1] == keys.ERASED_PATIENT:
                     self.watch(key[1:])
-            for patient in filter(self._has_key, self._ends_by_patient.copy()):
-                self._ends_by_patient[patient].insert(0, 0)
+            self._unchecked_patients = set(self._ends_by_patient.copy())
         elif self._ends_on_withdrawal and rules != self._loaded_rules:
             for patient in self._ends_by_patient.copy():
                 self.watch(patient)
         self._loaded_rules = rules
 
-    async def run(self) -> None:
-        """Erase expired data periodically until cancelled. A database error is logged, and the erasure is retried."""
+    def job(self, database: LazyDatabase, clock_ms: Callable[[], int]) -> Periodic:
+        """Declare the job that erases expired data. A patient whose erasure fails becomes a failed item."""
 
-        def report(failure: Failure) -> None:
-            _log.warning(failure.error.code, reason=failure.error.detail)
+        async def work() -> Pause | None:
+            patients = await asyncio.to_thread(self.due_patients)
+            if self._ends_by_patient:
+                opened_database = await asyncio.to_thread(database)
+                # A node starts without the database's libraries.
+                from consilium.database.jobs import ItemId, for_each
 
-        tolerance = Tolerance((Refused,), report, BACKOFF)
-        work = when_changed(
-            lambda: (self._chain.tip.height, self._watch_count), lambda: asyncio.to_thread(self.round)
+                # The items have no owner, because the database refuses an erased patient's rows.
+                await for_each(opened_database, JOB, patients, expire, identify=ItemId, clock_ms=clock_ms)
+            return Pause(ROUND_EVERY_S) if patients else None
+
+        async def expire(patient: bytes) -> None:
+            await asyncio.to_thread(self.expire, patient)
+
+        return Periodic(
+            JOB, ROUND_EVERY_S, when_changed(lambda: (self._chain.tip.height, self._watch_count), work)
         )
-        await periodically(ROUND_EVERY_S, work, wait_first=True, tolerance=tolerance)

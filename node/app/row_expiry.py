@@ -10,7 +10,9 @@ import structlog
 
 from consilium.appkit import plugins
 from consilium.database.lazy import LazyDatabase
-from consilium.runtime.periodic import Pause, log_outages, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
+from consilium.runtime.retry import RESTART
 
 ROUND_EVERY_S: Final = 600.0
 BATCH_EVERY_S: Final = 1.0
@@ -43,11 +45,6 @@ class RowExpiry:
         clear_log(database)
         return None
 
-    async def run(self) -> None:
-        """Run rounds until cancelled. A database error is logged, and the next round tries again."""
-        await periodically(
-            ROUND_EVERY_S,
-            lambda: asyncio.to_thread(self.round),
-            wait_first=True,
-            tolerance=log_outages(_log, "database.expiry_failed"),
-        )
+    def job(self) -> Periodic:
+        """Declare the job that runs the rounds."""
+        return Periodic("row expiry", ROUND_EVERY_S, lambda: asyncio.to_thread(self.round), backoff=RESTART)

@@ -1,10 +1,8 @@
-"""Build the parts of a node that run outside the kernel, and list their background tasks."""
+"""Build the parts of a node that run outside the kernel, and list their background jobs."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Protocol
 
 from consilium.config.loader import Config
 from consilium.contracts.network.ballot import newest_key
@@ -36,12 +34,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.services.proxy.forwarding import InstitutionCalls
 from consilium.node.stores.housekeeping import Housekeeper
 from consilium.node.witnessing.publisher import Publisher
-
-
-class _BackgroundTask(Protocol):
-    """A task that runs for the node's lifetime."""
-
-    async def run(self) -> None: ...
+from consilium.runtime.jobs import BackgroundJob, Service
 
 
 class Services:
@@ -148,36 +141,34 @@ class Services:
             config.node.require_hybrid_calls,
         )
 
-    def tasks(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the tasks that the job runner restarts after a failure, by the name that the status shows."""
+    def jobs(self) -> list[BackgroundJob]:
+        """Declare the jobs that run outside consensus. The status shows their names."""
         kernel, wallet, store = self._kernel, self._resources.wallet, self._resources.executor.store
-        optional_tasks: dict[str, _BackgroundTask | None] = {
-            "institution's wallet": wallet,
-            "key activation": None if wallet is None else KeyActivation(wallet, store),
-            "storage encryption": self.encryption,
-            "expiry watch": self.expiry,
-            "licence watch": self.licences,
-            "checker": kernel.checker,
-            "rule watch": kernel.rule_watch,
-            "evidence reporter": kernel.reporter,
-            "joining": kernel.joining,
-            "invitation handler": self.invitations,
-            "address exchange": self.addresses,
-            "admission poller": self.admission,
-            "recovery requests": kernel.recovery,
-            "checkpoint publisher": self.checkpoints if self.checkpoints.is_enabled else None,
-        }
-        return {
-            **{name: task.run for name, task in optional_tasks.items() if task is not None},
-            **self.institution.parts(),
-            "backup journal": self.backups.ship_journal,
-            "erasures after a restore": partial(
-                self.backups.finish_restore, lambda: self.custody.current, self._reapply_erasures
-            ),
-            "backup status": self.backups.watch_status,
-            "member names": self._members.read_names,
-            "call forwarding": self.calls.run,
-        }
+        optional_jobs = [
+            None if wallet is None else Service("institution's wallet", wallet.run),
+            None if wallet is None else KeyActivation(wallet, store).job(),
+            None if self.encryption is None else self.encryption.job(),
+            None if kernel.reporter is None else Service("evidence reporter", kernel.reporter.run),
+            None if kernel.joining is None else Service("joining", kernel.joining.run),
+            self.checkpoints.job() if self.checkpoints.is_enabled else None,
+        ]
+        return [
+            *(job for job in optional_jobs if job is not None),
+            *self.expiry.jobs(),
+            self.licences.job(),
+            Service("checker", kernel.checker.run),
+            Service("rule watch", kernel.rule_watch.run),
+            self.invitations.job(),
+            *self.addresses.jobs(),
+            self.admission.job(),
+            kernel.recovery.job(),
+            *self.institution.jobs(),
+            self.backups.journal_job(),
+            self.backups.restore_job(lambda: self.custody.current, self._reapply_erasures),
+            self.backups.status_job(),
+            self._members.names_job(),
+            Service("call forwarding", self.calls.run),
+        ]
 
     def _reapply_erasures(self) -> None:
         from consilium.node.app.erasures import reapply_erasures  # It imports the database's libraries.

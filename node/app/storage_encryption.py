@@ -8,6 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import structlog
+
 from consilium.client.wallet import Wallet
 from consilium.config import backup_status
 from consilium.config.loader import Config
@@ -17,7 +19,8 @@ from consilium.node.custody.emergency.summaries import SUFFIX
 from consilium.node.services.patient_index.key_file import KEY_FILE, PATIENTS_FOLDER
 from consilium.node.stores.encryption import FILES, OBJECTS, EncryptedFiles
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import Pause, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
 from consilium.storage.vault.encrypted import EncryptedStore
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.s3 import S3Vault
@@ -30,6 +33,8 @@ PAUSE_S_MAX: Final = 60.0
 RECOUNT_S: Final = 3_600.0
 STEP_FILES_MAX: Final = 100
 DATABASE: Final = "database"
+
+_log = structlog.get_logger("consilium.node")
 
 
 class StorageEncryption:
@@ -71,9 +76,9 @@ class StorageEncryption:
             "damaged_rows": sum(self._damaged_rows.values()),
         }
 
-    async def run(self) -> None:
-        """Run until cancelled."""
-        await periodically(POLL_S, self._round)
+    def job(self) -> Periodic:
+        """Declare the job that migrates the stores."""
+        return Periodic("storage encryption", POLL_S, self._round, wait_first=False)
 
     async def _round(self) -> Pause | None:
         started_s, has_more = monotonic_s(), False
@@ -86,8 +91,12 @@ class StorageEncryption:
         for name in [name for name, due_s in self._due_s.items() if due_s <= started_s]:
             try:
                 is_finished = await asyncio.to_thread(self._steps[name])
-            except (Refused, StoreFailed, OSError) as error:
-                self._problems[name], self._due_s[name] = str(error), monotonic_s() + POLL_S
+            except Exception as error:  # noqa: BLE001 - The status shows it, and the other stores continue.
+                is_expected = isinstance(error, Refused | StoreFailed | OSError)
+                if not is_expected and name not in self._problems:
+                    _log.error("jobs.item_failed", job="storage encryption", store=name, exc_info=error)
+                self._problems[name] = str(error) if is_expected else repr(error)
+                self._due_s[name] = monotonic_s() + POLL_S
                 continue
             self._problems.pop(name, None)
             if is_finished:

@@ -46,7 +46,7 @@ from consilium.node.membership.keys import node_key
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.history import HistoryFile
 from consilium.node.stores.disk import OpenStores, open_stores
-from consilium.node.stores.milestone import keep_milestone
+from consilium.node.stores.milestone import milestone_job
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.jobs import BackgroundJob, Service
@@ -169,18 +169,18 @@ class _Node:
             await mesh.stop()
 
     def _jobs(self) -> list[BackgroundJob]:
-        """Return the tasks that run outside consensus."""
-        tasks = self._services.tasks()
-        history = HistoryFile(self._config.data_dir / HISTORY_FILE)
-        tasks["status history"] = partial(self._status.keep_history, history)
-        tasks["chain milestone"] = partial(keep_milestone, self._config.folder, self._resources.executor)
-        tasks["handovers"] = HandoverCourier(
-            self._resources.executor, self._kernel.mesh, self._kernel.forks
-        ).run
-        tasks["event loop monitor"] = partial(sample_loop_lag, self._metrics)
+        """Declare the jobs that run outside consensus."""
+        kernel, executor = self._kernel, self._resources.executor
+        jobs = [
+            *self._services.jobs(),
+            self._status.history_job(HistoryFile(self._config.data_dir / HISTORY_FILE)),
+            milestone_job(self._config.folder, executor),
+            Service("handovers", HandoverCourier(executor, kernel.mesh, kernel.forks).run),
+            Service("event loop monitor", partial(sample_loop_lag, self._metrics)),
+        ]
         if self._reloads is not None:
-            tasks["configuration reload"] = partial(self._reloads.run, self._reload)
-        return [Service(name, run) for name, run in tasks.items()]
+            jobs.append(Service("configuration reload", partial(self._reloads.run, self._reload)))
+        return jobs
 
     # Calls from lower parts to higher ones
 

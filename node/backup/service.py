@@ -34,7 +34,8 @@ from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
 from consilium.node.stores.disk import Stores
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import monotonic_s, thread_cpu_s, wall_ms
-from consilium.runtime.periodic import Pause, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import own_threads
 
@@ -121,8 +122,8 @@ class BackupService:
         """Return whether the status warns that backups are not set up."""
         return not self._config.backup.target and bool(self._unconfigured_warning)
 
-    async def watch_status(self) -> None:
-        """Reread the backup status file, to which CLI commands also write, and take a backup after an upgrade."""
+    def status_job(self) -> Periodic:
+        """Declare the job that rereads the status file, which commands also write, and backs up after an upgrade."""
 
         async def check() -> None:
             await asyncio.to_thread(self._read_status)
@@ -130,7 +131,7 @@ class BackupService:
                 await self._finish_upgrade()
                 self._upgrade_due_s = monotonic_s() + UPGRADE_RETRY_S
 
-        await periodically(STATUS_EVERY_S, check)
+        return Periodic("backup status", STATUS_EVERY_S, check, wait_first=False)
 
     async def _finish_upgrade(self) -> None:
         """Take a backup, which the journal of the new tables can continue. A failure is logged."""
@@ -142,11 +143,9 @@ class BackupService:
         finally:
             progress_throttle.cancelled.set()
 
-    async def finish_restore(
-        self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
-    ) -> None:
-        """Apply the ledger's erasures to restored or migrated rows, both immediately and after the node has caught
-        up. Then find the work that the restore has lost.
+    def restore_job(self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]) -> Periodic:
+        """Declare the job that applies the ledger's erasures to restored or migrated rows, both immediately and after
+        the node has caught up. It then finds the work that the restore has lost.
         """
         self._is_current = is_current
         marker_path = self._config.data_dir / backup_status.RESTORED_FILE
@@ -170,20 +169,33 @@ class BackupService:
             _log.info("backup.erasures_reapplied")
             return None
 
-        await periodically(STATUS_EVERY_S, reapply_if_requested)
+        return Periodic("erasures after a restore", STATUS_EVERY_S, reapply_if_requested, wait_first=False)
 
-    async def ship_journal(self) -> None:
-        """Upload the change journal to the backup target for as long as one is configured."""
+    def journal_job(self) -> Periodic:
+        """Declare the job that uploads the change journal to the backup target for as long as one is configured."""
         stack, head_due_s = ExitStack(), 0.0
         config: Config | None = None
         shipper: Shipper | None = None
 
+        async def close() -> None:
+            nonlocal config, shipper
+            config = shipper = None
+            await asyncio.to_thread(stack.close)
+
         async def ship_changes() -> Pause | None:
             nonlocal config, shipper, head_due_s
-            if shipper is None or config is not self._config:
-                await asyncio.to_thread(stack.close)
+            if config is not self._config:
+                await close()
                 config, head_due_s = self._config, 0.0
-                shipper = await self._open_or_wait(config, stack)
+                if not config.backup.target or self._database is None:
+                    await asyncio.to_thread(self._turn_off)
+                    return Pause(0)
+                shipper = await asyncio.to_thread(self._open_shipper, config, stack)
+            if shipper is None:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(HEAD_EVERY_S):
+                        await self._reconfigured.wait()
+                self._reconfigured.clear()
                 return Pause(0)
             began_s = monotonic_s()
             await asyncio.to_thread(_ship, self._config, shipper, writes_head=began_s >= head_due_s)
@@ -192,19 +204,7 @@ class BackupService:
                 head_due_s = began_s + HEAD_EVERY_S
             return None
 
-        try:
-            await periodically(SHIP_EVERY_S, ship_changes)
-        finally:
-            await asyncio.to_thread(stack.close)
-
-    async def _open_or_wait(self, config: Config, stack: ExitStack) -> Shipper | None:
-        """Open the journal's target. If there is none, wait until the operator sets one, and return None."""
-        if config.backup.target and self._database is not None:
-            return await asyncio.to_thread(self._open_shipper, config, stack)
-        await asyncio.to_thread(self._turn_off)
-        await self._reconfigured.wait()
-        self._reconfigured.clear()
-        return None
+        return Periodic("backup journal", SHIP_EVERY_S, ship_changes, wait_first=False, clean_up=close)
 
     def _open_shipper(self, config: Config, stack: ExitStack) -> Shipper:
         from consilium.node.backup.journal import Shipper

@@ -8,7 +8,7 @@ that hides erased data. A node without an institution wallet (an observer) only 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -32,7 +32,7 @@ from consilium.node.custody.resharing.exchange import KINDS as REPAIR_KINDS
 from consilium.node.custody.resharing.service import Repair, RepairPolicy
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import BackgroundJob, Periodic, Service
 from consilium.storage.kv import KeyValue
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
@@ -125,6 +125,7 @@ class Custody:
             erase_patient=erase_patient,
             erase_copies=erase_copies,
             keep_receipt=lost_erasures.note_erasure,
+            keep_request=lost_erasures.requests.note,
             save_receipts=lost_erasures.save_receipts,
         )
         self._replicator = Replicator(
@@ -271,24 +272,29 @@ class Custody:
         elif self._repair is not None:
             self._repair.exchange.requests.handle(peer, kind, body)
 
-    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the background tasks by name. Each can fail independently."""
-        parts: dict[str, Callable[[], Awaitable[None]]] = {
-            **self._replicator.parts(),
-            "replication": self._replicate,
-            "lost erasures": lambda: self.lost_erasures.run(lambda: self.current, self._eraser.apply_lost),
-            "durability": self.durability.run,
-            "dependency scans": self.dependencies.run,
-            "eraser": self._eraser.run,
-        }
+    def jobs(self) -> list[BackgroundJob]:
+        """Declare the background jobs. Each can fail independently."""
+        replicator = self._replicator
+        jobs: list[BackgroundJob] = [
+            Service("replication", self._replicate),
+            Service("envelope repair", replicator.repair.run),
+            Service("envelope serving", replicator.transfer.run),
+            Service("vault verification", lambda: replicator.verification.run(lambda: replicator.current)),
+            self.lost_erasures.job(lambda: self.current, self._eraser.apply_lost),
+            self.durability.job(),
+            Service("dependency scans", self.dependencies.run),
+            Service("eraser", self._eraser.run),
+        ]
         if self._release_reporter is not None:
-            parts["release reporter"] = self._release_reporter.run
+            jobs += self._release_reporter.jobs()
         if self._repair is not None:
-            parts["share repair"] = self._repair.run
-            parts["repair requests from peers"] = self._repair.exchange.requests.run
+            jobs += [
+                self._repair.job(),
+                Service("repair requests from peers", self._repair.exchange.requests.run),
+            ]
         if self.custodian is not None:
-            parts["share counter"] = self._single_share_counter.run
-        return parts
+            jobs.append(self._single_share_counter.job())
+        return jobs
 
     async def _replicate(self) -> None:
         """Run the replicator, which decides when the node may serve records, once the lost erasures are known."""
@@ -305,14 +311,16 @@ class SingleShareCounter:
         self._counted_changes = -1
         self.count = 0
 
-    async def run(self) -> None:
-        """Recount whenever the stored shares change, until cancelled."""
+    def job(self) -> Periodic:
+        """Declare the job that recounts whenever the stored shares change."""
 
         async def recount() -> None:
             if self._shares.changes != self._counted_changes:
                 await asyncio.to_thread(self.recount)
 
-        await periodically(CHECK_INTERVAL_S, recount, rest_factor=PAUSE_PER_COUNT_S)
+        return Periodic(
+            "share counter", CHECK_INTERVAL_S, recount, wait_first=False, rest_factor=PAUSE_PER_COUNT_S
+        )
 
     def recount(self) -> None:
         """Recount if the stored shares have changed. Blocks on disk I/O."""

@@ -22,7 +22,8 @@ from consilium.node.custody.holders import HolderLookup, Holders
 from consilium.node.custody.peer_messages import Holding
 from consilium.node.custody.replication import Replicator
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import periodically, when_changed
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import when_changed
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore
 
@@ -67,8 +68,8 @@ class Durability:
         Envelopes that were still waiting for their first fetch attempt do not count.
         """
 
-    async def run(self) -> None:
-        """Follow the replication factor and the membership until cancelled."""
+    def job(self) -> Periodic:
+        """Declare the job that follows the replication factor and the membership."""
 
         async def read_network() -> None:
             self._network = await asyncio.to_thread(self._read_network)
@@ -86,7 +87,7 @@ class Durability:
             ):
                 self._fully_replicated_s = monotonic_s()
 
-        await periodically(REFRESH_S, refresh, wait_first=True)
+        return Periodic("durability", REFRESH_S, refresh)
 
     async def of(self, record_ids: Sequence[bytes]) -> list[RecordDurability]:
         """Ask the custodians of at most HOLDINGS_RECORDS_MAX records what they hold."""

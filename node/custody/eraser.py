@@ -29,6 +29,7 @@ from consilium.node.consensus.ports import OperationSubmitter
 from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
+from consilium.runtime.transient_errors import Nature, nature_of
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 from consilium.storage.vault.anchors import BEFORE_ALL, AnchorIndex
@@ -78,7 +79,8 @@ class Eraser:
     share from memory. `clear_other_stores` removes erased patients' data from other stores, such as emergency
     summaries. `erase_patient` applies a whole patient's erasure to the institution's database, and `erase_copies`
     applies an erasure of some of a patient's records to it. `keep_receipt` receives the id of each applied erasure, and
-    `save_receipts` returns the ids of those whose receipts it cannot save yet.
+    `save_receipts` returns the ids of those whose receipts it cannot save yet. The replicator passes the id of each
+    request to `keep_request`.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class Eraser:
         erase_patient: Callable[[bytes], object] | None = None,
         erase_copies: Callable[[bytes], object] = lambda patient: None,
         keep_receipt: Callable[[bytes], object] = lambda erasure_id: None,
+        keep_request: Callable[[bytes], object] = lambda erasure_id: None,
         save_receipts: Callable[[], Collection[bytes]] = tuple,
     ) -> None:
         self._institution = institution
@@ -110,6 +113,7 @@ class Eraser:
         self._erase_patient = erase_patient
         self._erase_copies = erase_copies
         self._keep_receipt = keep_receipt
+        self.keep_request = keep_request
         self._save_receipts = save_receipts
         self._erased_count, self._scrubbed_count = 1, 0
         """Counters of erasures and of scrubbed erasures. They start unequal, in case a crash interrupted a scrub."""
@@ -117,6 +121,8 @@ class Eraser:
         self._failures = 0
         self._problem = ""
         self._undeleted: Undeleted | None = None
+        self._patient_error: Exception | None = None
+        """The first error of the last round that held back one erasure only."""
 
     # ---- destroying
 
@@ -268,7 +274,7 @@ class Eraser:
         An object that the store refuses to delete holds back only the erasures that cover it.
         Raises Refused `vault.unavailable`.
         """
-        self._undeleted = None
+        self._undeleted = self._patient_error = None
         if self._rounds % SHARES_ROUNDS == 0:
             self._sweep_shares()
         pending_ids = self._pending_erasures.pending_ids()
@@ -280,7 +286,7 @@ class Eraser:
         unsaved_ids = self._save_receipts()
         pending_ids = [erasure_id for erasure_id in pending_ids if erasure_id not in unsaved_ids]
         self._clear_other_stores()
-        self._erase_patients(pending_ids)
+        pending_ids = [erasure_id for erasure_id in pending_ids if self._erase_from_database(erasure_id)]
         shares_scrubbed = (
             self._shares.scrub()
         )  # Scrub shares first, because a remote vault may be unavailable.
@@ -330,14 +336,22 @@ class Eraser:
             if event.kind == CARRIED.name:
                 yield codec.decode(event.data, Erased, EVENT_BYTES_MAX)
 
-    def _erase_patients(self, erasure_ids: Sequence[bytes]) -> None:
-        for erasure_state in (ERASURES.get(self._chain.state, erasure_id) for erasure_id in erasure_ids):
-            if erasure_state is None:
-                continue
+    def _erase_from_database(self, erasure_id: bytes) -> bool:
+        """Apply an erasure to the database. Return False if it failed for this patient only."""
+        erasure_state = ERASURES.get(self._chain.state, erasure_id)
+        if erasure_state is None:
+            return True
+        try:
             if erasure_state.records is not None or erasure_state.compartment is not None:
                 self._erase_copies(erasure_state.patient)
             elif self._erase_patient is not None:
                 self._erase_patient(erasure_state.patient)
+        except Exception as error:
+            if isinstance(error, Refused) and nature_of(error) is Nature.OUTAGE:
+                raise
+            self._patient_error = self._patient_error or error
+            return False
+        return True
 
     def _needs_attestation(self, erasure_id: bytes) -> bool:
         erasure_state = ERASURES.get(self._chain.state, erasure_id)
@@ -368,20 +382,30 @@ class Eraser:
                 raise
             self._note_problem(refusal)
             return
-        if self._undeleted is None:
-            self._problem, self._failures = "", 0
-        else:
+        error = self._patient_error
+        is_waiting = isinstance(error, Refused) and error.code in WAITING
+        if isinstance(error, Refused) and is_waiting:
+            self._note_problem(error)
+        elif self._undeleted is not None:
             self._note_problem(self._undeleted)
+        else:
+            self._problem, self._failures = "", 0
+        await self._attest(completed_erasures)
+        if error is not None and not is_waiting:
+            raise error
+
+    async def _attest(self, erasure_ids: Sequence[bytes]) -> None:
         if self._submitter is None:
             return
-        for erasure_id in completed_erasures:
+        for erasure_id in erasure_ids:
             code = await self._submitter.submit(operation("erasure.attest", AttestErasure(erasure_id)))
             if code in ATTESTED_CODES:
                 await asyncio.to_thread(self._pending_erasures.remove, [erasure_id])
                 _log.info("erasure.attested", erasure=erasure_id.hex())
             else:
                 _log.warning("erasure.not_attested", erasure=erasure_id.hex(), code=code)
-                return
+                if nature_of(Refused(code)) is not Nature.FINAL:
+                    return
 
     def _note_problem(self, refusal: Refused) -> None:
         if str(refusal) != self._problem:
@@ -399,6 +423,8 @@ def recall_erasures(chain: ChainStore, eraser: Eraser) -> None:
     for _, key, value in chain.state_rows():
         if key[:1] == keys.ERASURE:
             erasure_state = ERASURES.decode(value)
+            if erasure_state.outcome == "pending":
+                eraser.keep_request(key[1:])
             if erasure_state.carried_out_ms is not None:
                 erasure_events.append(
                     Erased(

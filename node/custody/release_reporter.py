@@ -22,7 +22,7 @@ from consilium.contracts.access.disclosures import (
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
 from consilium.node.consensus.ports import OperationSubmitter
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import BackgroundJob, Periodic, Service
 from consilium.runtime.retry import Retry
 from consilium.storage.releases import PendingRelease, ReleaseJournal
 
@@ -32,14 +32,14 @@ BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
 FORGET_EVERY_S: Final = 300.0
 RETENTION_MS: Final = 60 * 60 * 1000
 """How long journal rows are kept after their window ends, for inspection."""
-PERMANENT_ERRORS: Final = (
+UNATTESTABLE_CODES: Final = (
     "disclosure.no_decision",
     "disclosure.not_allowed",
     "disclosure.not_the_custodian",
     "disclosure.outside_window",
     "disclosure.too_many",
 )
-"""The permanent errors. Others, such as a full mempool or a suspension, are retried."""
+"""The ledger's verdicts on one release. Any other error, even a suspension, must not make the node drop a release."""
 
 _log = structlog.get_logger("consilium.releases")
 
@@ -62,21 +62,27 @@ class ReleaseReporter:
         self._on_attested = on_attested
         self._sleep = sleep
         self._wake = asyncio.Event()
-        if journal.waiting:
-            self._wake.set()
 
     def wake(self) -> None:
         """Wake the task after a release."""
         self._wake.set()
 
-    async def run(self) -> None:
-        """Attest pending releases and prune old journal rows, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._attest_continuously(), name="release attestation")
-            group.create_task(self._prune_journal(), name="release journal pruning")
+    def jobs(self) -> list[BackgroundJob]:
+        """Declare the jobs that attest pending releases and prune old journal rows."""
 
-    async def _attest_continuously(self) -> None:
+        async def prune() -> None:
+            await asyncio.to_thread(self._journal.forget, self._clock_ms() - RETENTION_MS)
+
+        return [
+            Service("release reporter", self.run),
+            Periodic("release journal pruning", FORGET_EVERY_S, prune, wait_first=False),
+        ]
+
+    async def run(self) -> None:
+        """Attest pending releases until cancelled."""
         failures = 0
+        if self._journal.waiting:  # An earlier run may have failed after it was woken.
+            self._wake.set()
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -92,12 +98,12 @@ class ReleaseReporter:
         if not batch:
             return True
         code = await self._submit_batch(batch)
-        if code not in PERMANENT_ERRORS:
+        if code not in UNATTESTABLE_CODES:
             return code == OK
         all_settled = True
         for release in batch:
             release_code = code if len(batch) == 1 else await self._submit_batch([release])
-            if release_code in PERMANENT_ERRORS:
+            if release_code in UNATTESTABLE_CODES:
                 _log.error(
                     "release.untellable",
                     code=release_code,
@@ -106,7 +112,7 @@ class ReleaseReporter:
                     verdict=release.key.verdict,
                 )
                 await asyncio.to_thread(self._journal.mark_attested, [release])
-            all_settled = all_settled and (release_code == OK or release_code in PERMANENT_ERRORS)
+            all_settled = all_settled and (release_code == OK or release_code in UNATTESTABLE_CODES)
         return all_settled
 
     async def _submit_batch(self, batch: Sequence[PendingRelease]) -> str:
@@ -128,8 +134,3 @@ class ReleaseReporter:
             _log.warning("releases.not_told", code=code, releases=len(batch))
         self._on_attested(code, len(batch))
         return code
-
-    async def _prune_journal(self) -> None:
-        await periodically(
-            FORGET_EVERY_S, lambda: asyncio.to_thread(self._journal.forget, self._clock_ms() - RETENTION_MS)
-        )

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final, Protocol
 
 import msgspec
@@ -49,7 +49,12 @@ from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.vault.anchors import AnchoredInState, AnchorIndex
 from consilium.storage.vault.port import EnvelopeStore
 
-FOLLOWED_EVENTS: Final = (records.ANCHORED.name, sharings.RESHARED.name, erasure_types.CARRIED.name)
+FOLLOWED_EVENTS: Final = (
+    records.ANCHORED.name,
+    sharings.RESHARED.name,
+    erasure_types.CARRIED.name,
+    erasure_types.REQUESTED.name,
+)
 EVENTS_PAGE: Final = 4_000
 STATE_PAGE: Final = 2_000
 COLLECT_DIGESTS: Final = 1_000
@@ -200,15 +205,6 @@ class Replicator:
             clock_ms=clock_ms,
         )
 
-    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the background tasks by name."""
-        return {
-            "replication": self.run,
-            "envelope repair": self.repair.run,
-            "envelope serving": self.transfer.run,
-            "vault verification": lambda: self.verification.run(lambda: self._current),
-        }
-
     async def run(self) -> None:
         """Follow the chain until cancelled. Only a local fault ends the task."""
         logged_reason, collected_s = "", monotonic_s()
@@ -352,6 +348,11 @@ class Replicator:
         for event in page:
             if event.kind == erasure_types.CARRIED.name:
                 self._eraser.apply(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
+                continue
+            if event.kind == erasure_types.REQUESTED.name:
+                self._eraser.keep_request(
+                    codec.decode(event.data, erasure_types.ErasureAsked, EVENT_BYTES_MAX).erasure
+                )
                 continue
             if event.kind == sharings.RESHARED.name:
                 self.verification.recount_soon()

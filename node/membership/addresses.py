@@ -27,7 +27,8 @@ from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequest, PeerRequests, RequestFormat
 from consilium.node.services.private_data.forwarding import capable_peers
-from consilium.runtime.periodic import Pause, log_outages, periodically
+from consilium.runtime.jobs import BackgroundJob, Periodic, Service
+from consilium.runtime.periodic import Pause
 
 KINDS: Final = (Kind.ADDRESS_REQUEST, Kind.ADDRESS_RESPONSE)
 CAPABILITY: Final = "addresses"
@@ -126,13 +127,12 @@ class AddressExchange:
         self._statements: dict[bytes, SignedAddress] = {}
         """The statements of connected validators. One that disconnects may return with another address."""
 
-    async def run(self) -> None:
-        """Answer peers and collect addresses, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._requests.run())
-            await periodically(
-                WATCH_EVERY_S, self.collect, tolerance=log_outages(_log, "node.addresses_not_saved")
-            )
+    def jobs(self) -> list[BackgroundJob]:
+        """Declare the jobs that answer peers and collect addresses."""
+        return [
+            Service("address requests", self._requests.run),
+            Periodic("address exchange", WATCH_EVERY_S, self.collect, wait_first=False),
+        ]
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a peer message whose kind is in KINDS. Raises Refused if it is malformed."""

@@ -16,7 +16,8 @@ from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.stores.state_scan import Row, search
-from consilium.runtime.periodic import periodically, when_changed
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import when_changed
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
@@ -55,14 +56,13 @@ class LicenceWatch:
         )
         return {"lapsed": lapsed_members, "warning": warning}
 
-    async def run(self) -> None:
-        """Scan the state once, and then follow new licences until cancelled."""
-        await self.scan()
+    def job(self) -> Periodic:
+        """Declare the job that scans the state once, and then follows new licences."""
         check = when_changed(
             lambda: (self._chain.tip.height, self._validators().hash, dict(self._names())),
             lambda: asyncio.to_thread(self.check),
         )
-        await periodically(CHECK_EVERY_S, check)
+        return Periodic("licence watch", CHECK_EVERY_S, check, wait_first=False, prepare=self.scan)
 
     async def scan(self) -> None:
         """Find the existing licences."""

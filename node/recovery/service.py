@@ -19,7 +19,7 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.executor import Executor
 from consilium.node.recovery import requests
 from consilium.node.recovery.coordinator import RecoveryCoordinator
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 
 REQUESTS_EVERY_S: Final = 1.0
 KEY_PREFIX_CHARS: Final = 16
@@ -57,9 +57,9 @@ class RecoveryService:
         self._unknown_caller = unknown_caller
         self._last_refusal: dict[str, str] | None = None
 
-    async def run(self) -> None:
-        """Carry out the operator's requests until cancelled."""
-        await periodically(REQUESTS_EVERY_S, self._take_request, wait_first=True)
+    def job(self) -> Periodic:
+        """Declare the job that carries out the operator's requests."""
+        return Periodic("recovery requests", REQUESTS_EVERY_S, self._take_request)
 
     async def _take_request(self) -> None:
         request = await asyncio.to_thread(requests.take, self._data_dir)

@@ -28,7 +28,7 @@ from consilium.node.rpc.history import SAMPLE_INTERVAL_S, HistoryFile, StatusHis
 from consilium.p2p.mesh import Mesh
 from consilium.p2p.metrics import PeerStatus
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 
 STALE_TIP_MS: Final = 120_000
 """A node whose newest block is older than this reports itself as unhealthy."""
@@ -71,8 +71,8 @@ class NodeStatus:
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
     `replication`, `letters`, `evidence`, `forks`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
-    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses`, `applications`, `jobs` and
-    `portal`.
+    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses`, `applications`, `jobs`,
+    `erasure_requests` and `portal`.
     """
     clock_ms: Callable[[], int]
     names: Mapping[bytes, str] = field(default_factory=dict)
@@ -83,19 +83,20 @@ class NodeStatus:
     started_s: float = field(default_factory=monotonic_s)
     history: StatusHistory = field(default_factory=StatusHistory)
 
-    async def keep_history(self, file: HistoryFile) -> None:
-        """Add a sample to the history and its file at each interval, until cancelled."""
-        if not self.history.since(0):
-            self.history.restore(await asyncio.to_thread(file.load), self.clock_ms())
+    def history_job(self, file: HistoryFile) -> Periodic:
+        """Declare the job that adds a sample to the history and its file at each interval."""
+
+        async def restore() -> None:
+            if not self.history.since(0):
+                self.history.restore(await asyncio.to_thread(file.load), self.clock_ms())
 
         async def sample() -> None:
             self.history.record(self.clock_ms(), self.status())
-            with suppress(
-                OSError
-            ):  # The storage section reports a failing disk, and the next save catches up.
+            # The storage section reports a failing disk, and the next save catches up.
+            with suppress(OSError):
                 await asyncio.to_thread(file.save, self.history.since(0))
 
-        await periodically(SAMPLE_INTERVAL_S, sample)
+        return Periodic("status history", SAMPLE_INTERVAL_S, sample, wait_first=False, prepare=restore)
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""

@@ -7,6 +7,7 @@ decision. The service follows new claims. It also scans the state at startup, be
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Final
 
 import structlog
@@ -17,8 +18,8 @@ from consilium.contracts.people.representation import ACCOUNTS
 from consilium.contracts.records import records, takeover
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
-from consilium.runtime.periodic import Failure, Pause, Tolerance, periodically, when_changed
-from consilium.runtime.retry import Retry
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause, when_changed
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, EVENTS_READ_MAX, Place
 
@@ -26,7 +27,7 @@ PAGE: Final = 1_000
 IDLE_S: Final = 2.0
 PAUSE_S: Final = 0.05
 """The pause between pages, which leaves the processor to consensus."""
-BACKOFF: Final = Retry(first_s=5.0, max_s=300.0)
+JOB: Final = "claimed accounts"
 
 _log = structlog.get_logger("consilium.wallets")
 
@@ -34,29 +35,46 @@ _log = structlog.get_logger("consilium.wallets")
 class ClaimedAccounts:
     """A background task that finds claimed accounts, and removes their secrets from the institution's database."""
 
-    def __init__(self, chain: ChainStore, database: LazyDatabase) -> None:
+    def __init__(self, chain: ChainStore, database: LazyDatabase, clock_ms: Callable[[], int]) -> None:
         self._chain = chain
         self._database = database
+        self._clock_ms = clock_ms
+        self._patients: set[bytes] = set()
+        """The claimed accounts that may still have secrets: those of one page, and those that have failed."""
         self._cursor: Place | None = None
         self._scan_cursor: bytes | None = b""
         """The position of the state scan, or None once it has ended."""
 
-    async def run(self) -> None:
-        """Work until cancelled. If the database is unavailable, the same page is tried again later."""
-
-        async def work() -> Pause | None:
-            return Pause(PAUSE_S) if await asyncio.to_thread(self.step) else None
-
-        def report(failure: Failure) -> None:
-            _log.warning("wallets.secrets_kept", code=failure.error.code)
-
-        await periodically(
-            IDLE_S,
-            when_changed(lambda: self._chain.tip.height, work),
-            tolerance=Tolerance((Refused,), report, BACKOFF),
+    def job(self) -> Periodic:
+        """Declare the job. An account whose secrets it cannot remove becomes a failed item."""
+        return Periodic(
+            JOB, IDLE_S, when_changed(lambda: self._chain.tip.height, self._round), wait_first=False
         )
 
-    def step(self) -> bool:
+    async def _round(self) -> Pause | None:
+        has_more = await asyncio.to_thread(self._find_claims)
+        if self._patients and await asyncio.to_thread(lambda: self._database.was_created):
+            database = await asyncio.to_thread(self._database)
+            from consilium.database.jobs import ItemId, for_each  # It imports the database's libraries.
+
+            await for_each(
+                database,
+                JOB,
+                sorted(self._patients),
+                self._finish,
+                identify=lambda patient: ItemId(patient, patient),
+                clock_ms=self._clock_ms,
+                is_complete=False,
+            )
+        else:
+            self._patients.clear()
+        return Pause(PAUSE_S) if has_more else Pause(IDLE_S) if self._patients else None
+
+    async def _finish(self, patient: bytes) -> None:
+        await asyncio.to_thread(self._drop_secrets, patient)
+        self._patients.discard(patient)
+
+    def _find_claims(self) -> bool:
         """Examine one page of events and one of state, and return whether more are waiting. This blocks."""
         if self._cursor is None or self._cursor.height < self._chain.base:
             self._cursor, self._scan_cursor = Place(self._chain.tip.height, EVENT_INDEX_LAST), b""
@@ -64,7 +82,7 @@ class ClaimedAccounts:
             self._cursor, EVENTS_READ_MAX, (takeover.COMPLETED.name,)
         )
         for event in events:
-            self._drop_secrets(event.subjects[0])
+            self._patients.add(event.subjects[0])
         is_behind, self._cursor = (
             next_cursor != self._cursor and self._chain.may_have_events(next_cursor),
             next_cursor,
@@ -73,13 +91,11 @@ class ClaimedAccounts:
             rows = list(self._chain.state_rows(self._scan_cursor, PAGE))
             for _, key, value in rows:
                 if key[:1] == keys.ACCOUNT and ACCOUNTS.decode(value).generation:
-                    self._drop_secrets(key[1:])
+                    self._patients.add(key[1:])
             self._scan_cursor = rows[-1][0] if len(rows) == PAGE else None
         return is_behind or self._scan_cursor is not None
 
     def _drop_secrets(self, patient: bytes) -> None:
-        if not self._database.was_created:
-            return
         from consilium.database.managed_wallets import ManagedWallets
 
         def is_revoked(key: bytes) -> bool:
@@ -93,7 +109,5 @@ class ClaimedAccounts:
             ):
                 _log.info("wallets.secrets_dropped")
         except Refused as refusal:
-            if not refusal.code.startswith("wallet."):
-                raise
-            # Trying again cannot open a damaged wallet, or one with an operator's private passphrase.
             _log.warning("wallets.secrets_kept", code=refusal.code, account=patient.hex())
+            raise

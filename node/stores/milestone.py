@@ -18,7 +18,7 @@ from consilium.consensus.promise import NEW_LOG, Promise
 from consilium.ledger.errors import Refused
 from consilium.node.consensus.executor import Executor
 from consilium.runtime.files import read_bounded, write_atomically
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 
 FILE: Final = "milestone.json"
 FILE_BYTES_MAX: Final = 1_024
@@ -46,9 +46,13 @@ def predates_milestone(folder: Path, executor: Executor, key: bytes, vote_log: P
     return vote_log == NEW_LOG or (is_older and list(context.validators.keys) == [key])
 
 
-async def keep_milestone(folder: Path, executor: Executor) -> None:
-    """Write the milestone after the first block, and when a sole validator gets or loses its peers, until cancelled."""
-    milestone = await asyncio.to_thread(_load, folder, executor.context.chain_id)
+def milestone_job(folder: Path, executor: Executor) -> Periodic:
+    """Declare the job that writes the milestone after the first block, and when a sole validator's peers change."""
+    milestone: Milestone | None = None
+
+    async def load() -> None:
+        nonlocal milestone
+        milestone = await asyncio.to_thread(_load, folder, executor.context.chain_id)
 
     async def update() -> None:
         nonlocal milestone
@@ -66,7 +70,7 @@ async def keep_milestone(folder: Path, executor: Executor) -> None:
                 await asyncio.to_thread(write_atomically, folder / FILE, msgspec.json.encode(reached))
             milestone = reached
 
-    await periodically(WATCH_EVERY_S, update)
+    return Periodic("chain milestone", WATCH_EVERY_S, update, wait_first=False, prepare=load)
 
 
 def _load(folder: Path, chain_id: bytes) -> Milestone | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable
+from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -24,7 +25,8 @@ from consilium.ledger.errors import Refused
 from consilium.node.witnessing.archive import FOLDER, Archive, Entry
 from consilium.node.witnessing.requests import Requests
 from consilium.runtime.files import load_node_key, read_bounded
-from consilium.runtime.periodic import Pause, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
 from consilium.storage.chain import ChainStore
 
 COMMIT_WAIT_MS: Final = 5_000
@@ -67,20 +69,31 @@ class Publisher:
             "warning": self._warning,
         }
 
-    async def run(self) -> None:
-        """Publish at each fixed time, until cancelled. The first attempt is immediate."""
-        await self.load()
-        interval_ms = self._section.interval_ms
+    def job(self) -> Periodic:
+        """Declare the job that publishes at each fixed time. The first attempt is immediate."""
+        interval_ms, stack = self._section.interval_ms, AsyncExitStack()
         wait_ms = min(COMMIT_WAIT_MS, interval_ms // 2)
-        outbound = await asyncio.to_thread(outbound_of, self._config)
-        async with outbound.session(force_close=True) as http:
+        requests: Requests
+
+        async def prepare() -> None:
+            nonlocal requests
+            await self.load()
+            outbound = await asyncio.to_thread(outbound_of, self._config)
+            http = await stack.enter_async_context(outbound.session(force_close=True))
             requests = Requests(http, self._store.consistency_proof, self._section.timeout_ms / 1000)
 
-            async def publish() -> Pause:
-                await self.publish(requests, (self._clock_ms() - wait_ms) // interval_ms * interval_ms)
-                return Pause((interval_ms - (self._clock_ms() - wait_ms) % interval_ms) / 1000)
+        async def publish() -> Pause:
+            await self.publish(requests, (self._clock_ms() - wait_ms) // interval_ms * interval_ms)
+            return Pause((interval_ms - (self._clock_ms() - wait_ms) % interval_ms) / 1000)
 
-            await periodically(interval_ms / 1000, publish)
+        return Periodic(
+            "checkpoint publisher",
+            interval_ms / 1000,
+            publish,
+            wait_first=False,
+            prepare=prepare,
+            clean_up=stack.aclose,
+        )
 
     async def load(self) -> None:
         """Read the archive's index, and the times of the last successes."""

@@ -30,9 +30,8 @@ EXCEPTIONS = {
         "node/consensus/forks.py:run",
         "node/consensus/joining.py:run",
         "node/custody/envelope_repair.py:_work",
-        "node/custody/release_reporter.py:_attest_continuously",
+        "node/custody/release_reporter.py:run",
         "node/custody/replication.py:run",
-        "node/membership/keys/expiry.py:run",
     ),
     "The loop restarts a child process or a listening socket, and pauses only after a failure.": (
         "gateway/app/recorder_supervisor.py:run",
@@ -89,3 +88,10 @@ def test_no_periodic_loop_is_written_by_hand():
 )
 def test_the_check_tells_periodic_loops_from_other_loops(body, is_found):
     assert looping_functions(ast.parse(f"async def run():\n {body}")) == ({"run"} if is_found else set())
+
+
+def test_the_nodes_services_declare_their_periodic_work():
+    """Only the kernel repeats work by itself. The tick in `wiring.py` drives consensus."""
+    callers = {path.relative_to(PACKAGE).as_posix() for path in files_matching(r"\bperiodically\(")}
+    found = {path for path in callers if path.startswith("node/") and not path.startswith("node/consensus/")}
+    assert found == {"node/app/wiring.py"}, "Declare a runtime.jobs.Periodic, and add it to the node's jobs."

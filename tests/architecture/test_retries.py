@@ -44,7 +44,7 @@ EXCEPTIONS = {
         "node/consensus/forks.py:run",
         "node/consensus/joining.py:run",
         "node/consensus/restart.py:_report_lost_vote_log",
-        "node/custody/release_reporter.py:_attest_continuously",
+        "node/custody/release_reporter.py:run",
         "node/stores/housekeeping.py:_rest",
         "node/stores/state_scan.py:search",
         "node/sync/snapshots.py:run",

@@ -20,6 +20,7 @@ from consilium.node.app import storage_encryption
 from consilium.node.app.startup import open_parts
 from consilium.node.stores.backup import check_stores
 from consilium.node.stores.disk import open_stores
+from consilium.runtime.jobs import JobRunner
 from consilium.runtime.retry import Retry
 from scripts.tooling.distribution.archives import unpack
 from tests.support.quantum_storage import StorageAdversary
@@ -52,7 +53,7 @@ async def migrate(config, rotated_wallet=None):
         job = storage_encryption.StorageEncryption(
             config, parts.wallet, parts.encrypted_stores, parts.custody.vault, database
         )
-        stack.callback(asyncio.create_task(job.run()).cancel)
+        stack.callback(asyncio.create_task(JobRunner([job.job()]).run()).cancel)
 
         async def is_finished():
             return not job.status()["migrating"]

@@ -12,9 +12,9 @@ def _each(reason: str, prefix: str, names: str) -> dict[str, str]:
 READS_EVERYTHING: Final = {
     "RPC custody.dependencies": "Before a member leaves, its operator counts every compartment that depends on it.",
     "RPC keys.exposed": "After a theft of keys, the operator checks every compartment, one page at a time.",
-    "job PrivateDataRepair._check_if_due": "Every six hours, it checks that all private data has a second copy.",
-    "job PrivateDataSweep.round": "Any state entry can refer to private data. It rests 100 times as long as it works.",
-    "job Repair.run.work": "It checks every key share once a day, to find those that were damaged on disk.",
+    "job private data repair": "Every six hours, it checks that all private data has a second copy.",
+    "job private data sweep": "Any state entry can refer to private data. It rests 100 times as long as it works.",
+    "job share repair": "It checks every key share once a day, to find those that were damaged on disk.",
     "task PeerRequests._serve": "It answers the other nodes' checks of their copies.",
     "task JobRunner.keep_running (housekeeper)": "It reads the stores back, to find damage on disk.",
     "task JobRunner.keep_running (replication)": "Its garbage collection looks for envelopes that were never anchored.",
@@ -111,8 +111,6 @@ UNSTARTED_JOBS: Final = {
     "consilium/database/leases.py": "It renews one lease, and only on PostgreSQL.",
     "consilium/gateway/app/worker_process.py": "It sends a worker's heartbeat, and the simulator has no workers.",
     "consilium/gateway/connector/sync_loop.py": "It runs in the connector, which needs a hospital's FHIR server.",
-    "consilium/node/services/notifications/service.py": "It needs a push service or a mail server.",
-    "consilium/node/witnessing/publisher.py": "It needs witnesses.",
     "consilium/runtime/net/certificate.py": "It reloads a TLS certificate, and the simulator has no TLS.",
     "consilium/storage/vault/object_client.py": "It probes an object store, and the simulator has none.",
 }

@@ -31,6 +31,7 @@ from consilium.node.peers.requests import PeerRequests
 from consilium.node.rpc.dispatch import Method
 from consilium.node.rpc.methods import METHODS
 from consilium.runtime import periodic
+from consilium.runtime.jobs import Periodic
 from consilium.storage import kv
 from consilium.testkit.simulation.loop import SimulatedLoop, current_process
 from consilium.testkit.simulation.transport import MemoryTransport
@@ -79,6 +80,8 @@ def route_name(route: web.AbstractRoute) -> str:
 
 def _job_name(caller: FrameType, work: Callable[[], object]) -> str:
     """Name an application's job as its registry does, and any other after the function that does one round."""
+    if isinstance(declaration := caller.f_locals.get("self"), Periodic):
+        return f"job {declaration.name}"
     match getattr(work, "args", ()):
         case (application, Job() as job, *_):
             return f"job {application}.{job.name}"

@@ -8,7 +8,8 @@ state first. A node reports its own offline accesses as soon as blocks are commi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import structlog
@@ -27,7 +28,9 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.ports import InstitutionSubmitter
 from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
 from consilium.node.custody.emergency.summaries import SummaryService
-from consilium.runtime.periodic import periodically
+from consilium.runtime.cache import BoundedCache
+from consilium.runtime.jobs import Periodic, despite_failures
+from consilium.runtime.retry import Retry
 from consilium.storage.height import Tip
 
 CHECK_INTERVAL_S: Final = 2.0
@@ -74,7 +77,7 @@ class Oversight:
         self._seen_height: int | None = None
         self._chain_resumed_ms: int | None = None
         """The time of the first block after the newest offline access, which starts the reporting deadline."""
-        self._reported_ids: dict[bytes, None] = {}
+        self._reported_ids: BoundedCache[bytes, None] = BoundedCache(emergency.OPEN_REVIEWS_MAX * 4)
         self._last_alarms: Alarms | None = None
 
     async def alarms(self) -> Alarms:
@@ -95,9 +98,12 @@ class Oversight:
         )
         return released_summary
 
-    async def run(self) -> None:
-        """Check periodically until cancelled."""
-        await periodically(self._check_interval_s, self.check)
+    def job(self) -> Periodic:
+        """Declare the job that checks. A step that fails does not delay the next check, which has other steps too."""
+        interval_s = self._check_interval_s
+        return Periodic(
+            "oversight", interval_s, self.check, wait_first=False, backoff=Retry(first_s=interval_s)
+        )
 
     async def check(self) -> None:
         """Update the alarms, and report offline accesses and overdue reviews."""
@@ -105,11 +111,13 @@ class Oversight:
         alarms = await self.alarms()
         self._last_alarms = alarms
         self._on_alarms(alarms)
+        steps: list[Callable[[], Awaitable[object]]] = []
         if self._summary_service is not None and self._check_count % CHECKS_PER_CLEANUP == 1:
-            await asyncio.to_thread(self._summary_service.delete_withdrawn)
+            steps.append(partial(asyncio.to_thread, self._summary_service.delete_withdrawn))
         if self._submitter is not None:
-            await self._report_openings(self._submitter)
-            await self._report_overdue(self._submitter, alarms)
+            steps.append(partial(self._report_openings, self._submitter))
+            steps.append(partial(self._report_overdue, self._submitter, alarms))
+        await despite_failures(steps)
 
     def status(self) -> dict[str, Any]:
         """Return the result of the last check, for `NodeApi.status`."""
@@ -192,7 +200,7 @@ class Oversight:
                     < review.due_ms + self._reporting_position(review.glass, backlog.institution) * TURN_MS
                 ):
                     continue
-                self._remember(review.glass)
+                self._reported_ids[review.glass] = None
                 stored_emergency = await asyncio.to_thread(emergency.GLASSES.get, self._state(), review.glass)
                 if stored_emergency is None or stored_emergency.is_reported:
                     continue
@@ -202,11 +210,6 @@ class Oversight:
                 if code not in FINAL_CODES:
                     self._reported_ids.pop(review.glass, None)  # Retry at a later check.
                 return
-
-    def _remember(self, emergency_id: bytes) -> None:
-        if len(self._reported_ids) >= emergency.OPEN_REVIEWS_MAX * 4:
-            del self._reported_ids[next(iter(self._reported_ids))]
-        self._reported_ids[emergency_id] = None
 
     def _reporting_position(self, emergency_id: bytes, overdue_institution: bytes) -> int:
         """Return this node's position in the order in which nodes report an overdue review.

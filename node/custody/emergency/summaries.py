@@ -41,8 +41,8 @@ SILENCE_MS: Final = 10_000
 STANDSTILL_MS: Final = 120_000
 """The time without a block after which summaries can be opened even if a quorum is reachable."""
 SUFFIX: Final = ".summary"
-PERMANENT_ERRORS: Final = ("summary.opted_out", "erasure.erased")
-"""The errors that permanently prevent opening a summary, so that it is deleted."""
+WITHDRAWAL_CODES: Final = ("summary.opted_out", "erasure.erased")
+"""The reasons for which a summary can never be opened again, so that it is deleted."""
 
 
 class SummaryService:
@@ -161,13 +161,19 @@ class SummaryService:
 
     def delete_withdrawn(self) -> int:
         """Delete the summaries that were withdrawn, opted out of or erased, and return how many."""
-        state, deleted_count = self._state(), 0
+        state, deleted_count, errors = self._state(), 0, []
         for patient, path in list(self._stored_summaries()):
-            summary_state = summaries.SUMMARIES.get(state, patient, self.institution)
-            if summary_state is None or summaries.refusal_to_open(state, patient) in PERMANENT_ERRORS:
-                deleted_count += path.exists()
-                self._files.delete(path)
+            try:
+                summary_state = summaries.SUMMARIES.get(state, patient, self.institution)
+                if summary_state is None or summaries.refusal_to_open(state, patient) in WITHDRAWAL_CODES:
+                    is_stored = path.exists()
+                    self._files.delete(path)
+                    deleted_count += is_stored
+            except Exception as error:  # noqa: BLE001 - It is raised below, once the other files are deleted.
+                errors.append(error)
         self._count -= deleted_count
+        if errors:
+            raise errors[0]
         return deleted_count
 
     def _require_outage(self, tip: Tip, now_ms: int, has_quorum: bool) -> None:

@@ -25,7 +25,7 @@ from consilium.ledger.state import StateReader
 from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.custody.local_reads.log import Logged
 from consilium.node.custody.local_reads.service import LocalReadService
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 
 CHECK_INTERVAL_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000
@@ -68,10 +68,15 @@ class ReadingsCommitter:
         self._on_backlog = on_backlog
         self._backlog = ReadBacklog(0, None, False, False, "")
 
-    async def run(self) -> None:
-        """Verify the whole log once, then check periodically until cancelled."""
-        await asyncio.to_thread(self._read_service.log.check, self._read_service.is_batch_end)
-        await periodically(CHECK_INTERVAL_S, self.check)
+    def job(self) -> Periodic:
+        """Declare the job that verifies the whole log once, and then commits new entries."""
+
+        async def verify_log() -> None:
+            await asyncio.to_thread(self._read_service.log.check, self._read_service.is_batch_end)
+
+        return Periodic(
+            "local read log committer", CHECK_INTERVAL_S, self.check, wait_first=False, prepare=verify_log
+        )
 
     async def check(self) -> None:
         """Commit a batch of local access log entries to the ledger if one is due, and report the backlog."""

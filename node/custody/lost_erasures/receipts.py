@@ -28,6 +28,8 @@ from consilium.runtime import files
 from consilium.storage.chain import ChainStore
 
 FOLDER: Final = "erasure-receipts"
+REQUEST_PREFIX: Final = "request-"
+"""Begins the names of the notes of waiting requests (`requests`), which share the folder and the table."""
 KEEP_MS: Final = 90 * DAY_MS
 """How long a receipt is kept. It exceeds the age of any backup from which a network would continue."""
 SET_CHANGES_MAX: Final = 2
@@ -110,7 +112,8 @@ class ReceiptStore:
             return
         from consilium.node.custody.lost_erasures import table  # It imports the database's libraries.
 
-        receipts_by_name = table.read_all(self._database())
+        rows = table.read_all(self._database())
+        receipts_by_name = {name: raw for name, raw in rows.items() if not name.startswith(REQUEST_PREFIX)}
         with self._lock:
             for name in self._certified_ms_by_name.keys() - receipts_by_name.keys():
                 self._uncopied[name] = files.read_bounded(self._folder / name, FILE_BYTES_MAX)
@@ -199,6 +202,6 @@ class ReceiptStore:
 
     def _write_file(self, name: str, raw: bytes) -> None:
         if not self._folder.exists():
-            self._folder.mkdir(0o700, parents=True)
+            self._folder.mkdir(0o700, parents=True, exist_ok=True)
             files.sync_folder(self._data_dir)
         files.write_atomically(self._folder / name, raw, 0o600)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
@@ -31,9 +32,11 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.ports import InstitutionSubmitter
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.lost_erasures.receipts import Receipt, ReceiptStore
+from consilium.node.custody.lost_erasures.requests import WaitingRequests
 from consilium.node.custody.lost_erasures.view import ChainWithErasures
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic, despite_failures, is_transient
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.vault.anchors import AnchorIndex
@@ -42,7 +45,6 @@ ROUND_S: Final = 1.0
 RESUBMIT_S: Final = 600.0
 """The pause after the ledger has refused a receipt."""
 DELETE_EVERY_S: Final = 3_600.0
-TEMPORARY_CODES: Final = ("rpc.", "mempool.", "transaction.expired", "transaction.unknown_operation")
 NAMED_MAX: Final = 5
 
 _log = structlog.get_logger("consilium.eraser")
@@ -72,6 +74,7 @@ class LostErasures:
         self._validators = validators
         self._submitter = submitter
         self._receipts = ReceiptStore(data_dir, chain, database)
+        self.requests = WaitingRequests(data_dir, chain, database)
         self._is_restored = (data_dir / RESTORED_FILE).exists()
         self._needs_database = self._is_restored or has_recovered
         self._has_read_folder = False
@@ -91,6 +94,8 @@ class LostErasures:
         self._refusals: dict[str, tuple[str, float]] = {}
         self._deletion_due_s = 0.0
         self._problem = ""
+        self._database_error: Refused | None = None
+        self._has_met_outage = False
 
     def note_erasure(self, erasure_id: bytes) -> None:
         """Arrange for a committed erasure's receipt to be kept. This blocks on disk I/O."""
@@ -102,6 +107,7 @@ class LostErasures:
             self._receipts.save_due()
             self._receipts.copy_to_database()
         except Refused as refusal:
+            self._database_error = refusal
             self._log_problem(refusal)
         return self._receipts.due_ids()
 
@@ -151,20 +157,33 @@ class LostErasures:
             if refusal.code == "erasure.erased":
                 raise
 
-    async def run(self, is_current: Callable[[], bool], destroy: Callable[[Erased], None]) -> None:
-        """Run until cancelled. `destroy` deletes an erasure's data, and blocks."""
+    def job(self, is_current: Callable[[], bool], destroy: Callable[[Erased], None]) -> Periodic:
+        """Declare the job. `destroy` deletes an erasure's data, and blocks.
+
+        The job needs no database, so an erasure that fails stays in `warning` instead of the store of failed items.
+        """
 
         async def run_round() -> None:
+            self._database_error, self._has_met_outage = None, False
             if self._needs_database or self._receipts.has_work or self._lost or self._is_deletion_due():
                 await asyncio.to_thread(self._refresh)
             if not (self._is_restored and self._needs_database):
                 self.is_loaded.set()
             if is_current() and self.is_loaded.is_set():
-                await self._destroy_data(destroy)
-                await self._restore()
-                await self._report_unused_keys()
+                await despite_failures(
+                    [
+                        *(partial(self._destroy_data, receipt, destroy) for receipt in self._enforced()),
+                        *(partial(self._restore, receipt) for receipt in self._enforced()),
+                        *(
+                            partial(self._report_unused_key, erasure_id)
+                            for erasure_id in sorted(self._kept_key_ids)
+                        ),
+                    ]
+                )
+            if self._database_error is not None:
+                raise self._database_error
 
-        await periodically(ROUND_S, run_round)
+        return Periodic("lost erasures", ROUND_S, run_round, wait_first=False, backoff=Retry(first_s=ROUND_S))
 
     def _is_deletion_due(self) -> bool:
         return monotonic_s() >= self._deletion_due_s
@@ -182,6 +201,7 @@ class LostErasures:
                 self._receipts.load_database()
                 self._needs_database = False
             except Refused as refusal:
+                self._database_error = refusal
                 self._log_problem(refusal)
         if not self._has_read_folder and not self._is_restored:
             # The database may lack a receipt after a crash. The next round checks that, so that the start never waits.
@@ -227,47 +247,45 @@ class LostErasures:
             return True
         return False
 
-    async def _destroy_data(self, destroy: Callable[[Erased], None]) -> None:
-        def destroy_data_of(erasure: restoration.ExecutedErasure) -> None:
-            destroy(restoration.write_effects(Overlay(self._chain.state), erasure, []))
+    async def _destroy_data(self, receipt: Receipt, destroy: Callable[[Erased], None]) -> None:
+        if receipt.name not in self._destroyed_names:
+            await in_vault_thread(
+                lambda: destroy(restoration.write_effects(Overlay(self._chain.state), receipt.erasure, []))
+            )
+            self._destroyed_names.add(receipt.name)
+            _log.warning("erasure.not_restored", erasure=receipt.erasure.id.hex())
 
-        for receipt in self._enforced():
-            if receipt.name not in self._destroyed_names:
-                try:
-                    await in_vault_thread(destroy_data_of, receipt.erasure)
-                except Refused as refusal:
-                    self._log_problem(refusal)
-                else:
-                    self._destroyed_names.add(receipt.name)
-                    _log.warning("erasure.not_restored", erasure=receipt.erasure.id.hex())
-
-    async def _restore(self) -> None:
-        if self._submitter is None or not self._lost or not self._can_restore():
+    async def _restore(self, receipt: Receipt) -> None:
+        is_waiting = monotonic_s() < self._refusals.get(receipt.name, ("", 0.0))[1]
+        if self._submitter is None or is_waiting or not self._can_restore() or self._has_met_outage:
             return
-        for receipt in self._enforced():
-            is_waiting = monotonic_s() < self._refusals.get(receipt.name, ("", 0.0))[1]
-            if is_waiting or restoration.is_in_force(self._chain.state, receipt.erasure):
-                continue
-            try:
-                code = await self._submitter.submit(operation("erasure.restore", receipt.body))
-            except Refused as refusal:  # The receipt is too large for an operation.
-                code = refusal.code
-            if code.startswith(TEMPORARY_CODES):
-                return
-            if code == OK:
-                _log.info("erasure.restored", erasure=receipt.erasure.id.hex())
-            elif code != "erasure.erased":  # That code means that another node was faster.
-                self._refusals[receipt.name] = (code, monotonic_s() + RESUBMIT_S)
+        if restoration.is_in_force(self._chain.state, receipt.erasure):
+            return
+        try:
+            code = await self._submitter.submit(operation("erasure.restore", receipt.body))
+        except Refused as refusal:  # The receipt is too large for an operation.
+            code = refusal.code
+        self._raise_if_transient(code)
+        if code == OK:
+            _log.info("erasure.restored", erasure=receipt.erasure.id.hex())
+        elif code != "erasure.erased":  # That code means that another node was faster.
+            self._refusals[receipt.name] = (code, monotonic_s() + RESUBMIT_S)
 
-    async def _report_unused_keys(self) -> None:
-        """Report each key that a restored erasure keeps for later records, if the key encrypts none."""
-        for erasure_id in sorted(self._kept_key_ids):
-            if self._submitter is not None and await asyncio.to_thread(self._keeps_unused_key, erasure_id):
-                body = restoration.DestroyKey(erasure_id)
-                code = await self._submitter.submit(operation("erasure.destroy_key", body))
-                if code.startswith(TEMPORARY_CODES):
-                    return
-            self._kept_key_ids.remove(erasure_id)
+    async def _report_unused_key(self, erasure_id: bytes) -> None:
+        """Report a key that a restored erasure keeps for later records, if the key encrypts none."""
+        if self._has_met_outage:
+            return
+        if self._submitter is not None and await asyncio.to_thread(self._keeps_unused_key, erasure_id):
+            body = restoration.DestroyKey(erasure_id)
+            self._raise_if_transient(await self._submitter.submit(operation("erasure.destroy_key", body)))
+        self._kept_key_ids.remove(erasure_id)
+
+    def _raise_if_transient(self, code: str) -> None:
+        """End the round's submissions after an error that may pass, so that the erasures keep their order."""
+        # The mempool learns the operations of new rules only with the first block under them.
+        if code != OK and (is_transient(Refused(code)) or code == "transaction.unknown_operation"):
+            self._has_met_outage = True
+            raise Refused(code, "the node could not submit an operation for a lost erasure")
 
     def _keeps_unused_key(self, erasure_id: bytes) -> bool:
         state = self._chain.state

@@ -21,7 +21,8 @@ RECEIPTS: Final = SCHEMA.table(
     sa.Column("receipt", sa.LargeBinary, nullable=False),
     unowned=Unowned(
         "A receipt holds only ledger entries, and must outlive the patient's erasure.",
-        until="the node finds that the receipt is 90 days old and the ledger has its erasure",
+        until="the node finds that the receipt is 90 days old and the ledger has its erasure, "
+        "or that a waiting request has ended",
     ),
 )
 

@@ -43,7 +43,8 @@ from consilium.node.custody.resharing.report import RepairReport, report
 from consilium.node.custody.resharing.survey import DELIVERY_S, Survey
 from consilium.node.peers.port import Peers
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import Pause, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.shares import ShareVault
@@ -129,18 +130,21 @@ class Repair:
         self.report = RepairReport()
         """The state of the backlog after the last round."""
 
-    async def run(self) -> None:
-        """Run until cancelled."""
+    def job(self) -> Periodic:
+        """Declare the job that repairs key shares."""
         idle_until_s = 0.0
 
         async def work() -> Pause | None:
             nonlocal idle_until_s
-            if not self._is_current() or (monotonic_s() < idle_until_s and self._is_idle()):
+            started_s = monotonic_s()
+            if not self._is_current() or (started_s < idle_until_s and self._is_idle()):
                 return None
-            idle_until_s = monotonic_s() + IDLE_PAUSE_S
-            return Pause(SURVEY_S) if await self.round() else None
+            idle_until_s = 0.0  # A round that fails is repeated.
+            has_more = await self.round()
+            idle_until_s = started_s + IDLE_PAUSE_S
+            return Pause(SURVEY_S) if has_more else None
 
-        await periodically(PAUSE_S, work)
+        return Periodic("share repair", PAUSE_S, work, wait_first=False)
 
     async def round(self) -> bool:
         """Survey the ledger and make the repairs that are due. Return whether more work is waiting."""

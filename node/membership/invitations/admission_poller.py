@@ -20,11 +20,10 @@ from consilium.node.membership.invitations.invitation import Invitation, read_in
 from consilium.node.membership.invitations.joining_node import KEPT_FILE, arrival_of, hand_in
 from consilium.node.membership.invitations.progress import describe_progress
 from consilium.runtime.files import FileVersion, change_marker
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.transient_errors import is_transient_error
 
 ASK_EVERY_S: Final = 10.0
-RETRYABLE_ERRORS: Final = ("invitation.no_answer", "invitation.unknown")
-"""The errors to retry. The inviting node may be down, or may not have loaded its invitations yet."""
 
 _log = structlog.get_logger("consilium.inviting")
 
@@ -49,14 +48,14 @@ class AdmissionPoller:
         """Return the progress message while admission is pending, and otherwise an empty string."""
         return self._message if self._is_pending else ""
 
-    async def run(self) -> None:
-        """Poll until cancelled."""
+    def job(self) -> Periodic:
+        """Declare the job that polls."""
 
         async def poll() -> None:
             if self._wallet is not None:
                 await self.ask(self._wallet)
 
-        await periodically(self._interval_s, poll)
+        return Periodic("admission poller", self._interval_s, poll, wait_first=False)
 
     async def ask(self, wallet: Wallet) -> None:
         """Submit the card using the folder's invitation, if there is one."""
@@ -73,7 +72,8 @@ class AdmissionPoller:
             progress = await hand_in(invitation, arrival_of(card, wallet, invitation))
         except Refused as refusal:
             self._set_status(str(refusal), is_pending=True)
-            if refusal.code not in RETRYABLE_ERRORS:
+            # The inviting node may not have loaded its invitations yet.
+            if not is_transient_error(refusal) and refusal.code != "invitation.unknown":
                 self._failed_version = file_version
             return
         self._set_status(describe_progress(progress), is_pending=not progress.is_over)

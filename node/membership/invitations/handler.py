@@ -26,7 +26,7 @@ from consilium.node.membership.invitations.invitee_store import Arrival, Ending,
 from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
 from consilium.p2p.invitees import INVITEES_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 
 CHECK_INTERVAL_S: Final = 1.0
 ANSWER_S: Final = 6.0
@@ -80,9 +80,9 @@ class InvitationHandler:
         """Each invitee's last known progress."""
         self._lock = asyncio.Lock()
 
-    async def run(self) -> None:
-        """Check periodically until cancelled."""
-        await periodically(CHECK_INTERVAL_S, self.check)
+    def job(self) -> Periodic:
+        """Declare the job that checks the invitations."""
+        return Periodic("invitation handler", CHECK_INTERVAL_S, self.check, wait_first=False)
 
     async def check(self) -> None:
         """Load new invitations, and advance those whose invitees have connected."""

@@ -18,7 +18,8 @@ from consilium.config.institution_wallet import InstitutionWallet
 from consilium.contracts.people import identity
 from consilium.contracts.people.online_keys import KEY_SETS
 from consilium.ledger.state import StateReader
-from consilium.runtime.periodic import log_outages, periodically
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
 
 CHECK_EVERY_S: Final = 5.0
@@ -49,9 +50,10 @@ class KeyActivation:
         self._last_attempt: object = None
         """The last change that the node tried to save. It never repeats one, because wrong PINs can lock a token."""
 
-    async def run(self) -> None:
-        """Check the ledger until cancelled."""
-        await periodically(CHECK_EVERY_S, self.check, tolerance=log_outages(_log, "node.keys_not_activated"))
+    def job(self) -> Periodic:
+        """Declare the job that checks the ledger."""
+        backoff = Retry(first_s=CHECK_EVERY_S)
+        return Periodic("key activation", CHECK_EVERY_S, self.check, wait_first=False, backoff=backoff)
 
     async def check(self) -> None:
         """Update the wallet's file if necessary. Raises Refused `config.*` or `wallet.*`."""

@@ -13,6 +13,7 @@ import datetime
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,7 +33,7 @@ from consilium.node.membership.keys.expiring_entries import ExpiringEntries
 from consilium.node.stores.state_scan import Row, search
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import read_bounded
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 from consilium.storage.chain import ChainStore
 
 AHEAD_MS: Final = 30 * 24 * 60 * 60 * 1000
@@ -221,7 +222,6 @@ class ExpiryWatch:
         self._credentials: list[ExpiringItem] | None = None
         """None until the first search completes."""
         self._searching = institution is not None
-        self._search_finished = asyncio.Event()
         self._timed_items: list[tuple[ExpiringItem, int]] = []
         """Each item with the current time of the clock that applies to it."""
         self._logged_day: int | None = None
@@ -265,27 +265,25 @@ class ExpiryWatch:
             seconds_by_kind.setdefault(expiring_item.kind, (expiring_item.ends_ms - now_ms) / 1000)
         return seconds_by_kind
 
-    async def run(self) -> None:
-        """Refresh the list until cancelled. The credential search runs separately, because its first scan is slow."""
-        async with asyncio.TaskGroup() as group:
-            if self._institution is not None:
-                group.create_task(self._search(self._institution))
-            while True:
-                self._search_finished.clear()
+    def jobs(self) -> list[Periodic]:
+        """Declare the jobs that refresh the list. The credential search is separate, because its first scan is slow."""
+        entries, lock = ExpiringEntries(self._chain, AHEAD_MS), asyncio.Lock()
+
+        async def refresh() -> None:
+            async with lock:
                 await asyncio.to_thread(self.refresh)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(REFRESH_EVERY_S):
-                        await self._search_finished.wait()
 
-    async def _search(self, institution: bytes) -> None:
-        entries = ExpiringEntries(self._chain, AHEAD_MS)
+        async def search(institution: bytes) -> None:
+            self._credentials = await of_credentials(
+                self._chain, institution, self._chain.tip.time_ms, entries
+            )
+            await refresh()
 
-        async def search() -> None:
-            tip_ms = self._chain.tip.time_ms
-            self._credentials = await of_credentials(self._chain, institution, tip_ms, entries)
-            self._search_finished.set()
-
-        await periodically(SEARCH_EVERY_S, search)
+        jobs = [Periodic("expiry watch", REFRESH_EVERY_S, refresh, wait_first=False)]
+        if self._institution is not None:
+            work = partial(search, self._institution)
+            jobs.append(Periodic("search for expiring credentials", SEARCH_EVERY_S, work, wait_first=False))
+        return jobs
 
     def refresh(self) -> None:
         """Rebuild the list using the last credential search. Blocks on disk I/O."""

@@ -29,6 +29,19 @@ _URGENT: Final = {
         is_urgent=True,
     ),
 }
+_LOST_REQUEST: Final = {
+    "en": Message(
+        "Please repeat your recent request",
+        "A technical failure has lost a request of yours that was still waiting. Log in today, and make it again.",
+        is_urgent=True,
+    ),
+    "de": Message(
+        "Bitte wiederholen Sie Ihren letzten Antrag",
+        "Durch eine technische Störung ist ein offener Antrag von Ihnen verloren gegangen. "
+        "Melden Sie sich heute an und stellen Sie ihn erneut.",
+        is_urgent=True,
+    ),
+}
 _HOW_TO_STOP: Final = {
     "en": "To stop these emails, log in and go to Settings, then Notifications.",
     "de": "Sie können diese E-Mails im Portal unter Einstellungen, Benachrichtigungen abbestellen.",
@@ -50,6 +63,11 @@ _CONFIRMATION: Final = {
 def news(language: str, *, is_urgent: bool) -> Message:
     """Return the generic notification text in a language, in its urgent or non-urgent form."""
     return (_URGENT if is_urgent else _NON_URGENT)[language]
+
+
+def lost_request(language: str) -> Message:
+    """Return the text that asks a person to repeat a request."""
+    return _LOST_REQUEST[language]
 
 
 def as_email(message: Message, language: str, portal_url: str) -> Message:

@@ -1,9 +1,12 @@
-"""The outcomes of an attempt to send a notification."""
+"""The outcomes of an attempt to send a notification, and the names of the jobs that store the failures."""
 
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+EVENTS_JOB: Final = "notification events"
+DELIVERY_JOB: Final = "notification delivery"
 
 
 class Outcome(StrEnum):
@@ -13,6 +16,8 @@ class Outcome(StrEnum):
     RETRY = "retry"
     REJECTED = "rejected"
     """A retry cannot succeed, but later notifications may."""
+    OBSOLETE = "obsolete"
+    """The operator has turned the channel off, or the confirmation code has expired."""
     GONE = "gone"
     """The subscription no longer exists."""
 

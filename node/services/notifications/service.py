@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Final
 
 from consilium.client.rpc.patient_requests import NotificationChange, NotificationSettings
 from consilium.config.loader import Config
 from consilium.config.outbound import outbound_of
 from consilium.database.lazy import LazyDatabase
-from consilium.runtime.periodic import Pause, periodically
+from consilium.node.services.notifications.outcomes import DELIVERY_JOB, EVENTS_JOB
+from consilium.runtime.jobs import Periodic
+from consilium.runtime.periodic import Pause
 from consilium.storage.chain import ChainStore
 
 if TYPE_CHECKING:
+    import aiohttp
+
     from consilium.node.services.notifications.notifier import Notifier
 
 IDLE_S: Final = 1.0
@@ -23,7 +28,7 @@ PAUSE_S: Final = 0.05
 
 
 class NotificationService:
-    """Runs a `Notifier`. `configure` and `notify` block."""
+    """Runs a `Notifier`. The methods that call it block."""
 
     def __init__(
         self, config: Config, database: LazyDatabase, chain: ChainStore, clock_ms: Callable[[], int]
@@ -42,28 +47,34 @@ class NotificationService:
         if self._is_enabled:
             self._get_notifier().notify(person)
 
-    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """Return the background tasks by name. The node's supervisor restarts one that fails."""
-        tasks = {"notification events": self._follow, "notification delivery": self._deliver}
-        return dict(tasks) if self._is_enabled else {}
+    def tell_of_lost_request(self, person: bytes) -> None:
+        """See `Notifier.tell_of_lost_request`."""
+        if self._is_enabled:
+            self._get_notifier().tell_of_lost_request(person)
 
-    async def _follow(self) -> None:
-        notifier = await asyncio.to_thread(self._get_notifier)
+    def jobs(self) -> list[Periodic]:
+        """Declare the background jobs, unless the operator has turned sending off."""
+        stack = AsyncExitStack()
+        http: aiohttp.ClientSession
 
         async def follow() -> Pause | None:
-            is_behind = await asyncio.to_thread(notifier.follow)
+            is_behind = await asyncio.to_thread(lambda: self._get_notifier().follow())
             return Pause(PAUSE_S) if is_behind else None
 
-        await periodically(IDLE_S, follow)
+        async def connect() -> None:
+            nonlocal http
+            notifier = await asyncio.to_thread(self._get_notifier)
+            http = await stack.enter_async_context(notifier.outbound.session())
 
-    async def _deliver(self) -> None:
-        notifier = await asyncio.to_thread(self._get_notifier)
-        async with notifier.outbound.session() as http:
+        async def deliver() -> Pause | None:
+            # `connect` has created the notifier, so this does not block.
+            return Pause(0) if await self._get_notifier().send_due(http) else None
 
-            async def deliver() -> Pause | None:
-                return Pause(0) if await notifier.send_due(http) else None
-
-            await periodically(IDLE_S, deliver)
+        jobs = [
+            Periodic(EVENTS_JOB, IDLE_S, follow, wait_first=False),
+            Periodic(DELIVERY_JOB, IDLE_S, deliver, wait_first=False, prepare=connect, clean_up=stack.aclose),
+        ]
+        return jobs if self._is_enabled else []
 
     def _get_notifier(self) -> Notifier:
         from consilium.node.services.notifications.notifier import Notifier

@@ -12,12 +12,18 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
+from consilium.database.jobs import failed_items
+from consilium.database.jobs.failed_items import JobItem
+from consilium.database.keys import PatientRef
+from consilium.node.services.notifications.outcomes import DELIVERY_JOB
 
 Kind = Literal["push", "email"]
 
 PAUSE_MS: Final[Mapping[Kind, int]] = {"push": 60_000, "email": 15 * 60_000}
 """The shortest time between two notifications on one channel, unless the second is urgent."""
 PEOPLE_PER_STATEMENT: Final = 500
+NEVER_MS: Final = 2**62
+"""The due time of a notification's failed item. Only the queue or an operator starts another attempt."""
 
 SCHEMA: Final = StoreSchema("notifications")
 CHANNELS: Final = SCHEMA.table(
@@ -60,6 +66,7 @@ class Channel(msgspec.Struct, frozen=True):
     """A push subscription or an email address. An address is unconfirmed while it has a `code`.
 
     `keys_replaced_ms` is when the person had last replaced lost keys, at the time when they added the channel.
+    `has_lost_request` is set until a notification has asked the person to repeat a request.
     """
 
     kind: Kind
@@ -71,16 +78,23 @@ class Channel(msgspec.Struct, frozen=True):
     code_until_ms: int = 0
     wrong_codes: int = 0
     keys_replaced_ms: int = 0
+    has_lost_request: bool = False
 
 
 class Pending(NamedTuple):
     """A notification that is due. `revision` changes if another notification is queued while this one is being sent."""
 
     key: bytes
-    channel: Channel
+    patient: PatientRef
+    packed_channel: bytes
     is_urgent: bool
     revision: int
     failures: int
+
+    @property
+    def item(self) -> JobItem:
+        """The notification's identity in the store of failed items."""
+        return JobItem(DELIVERY_JOB, self.key, self.patient, is_discardable=True)
 
 
 def channels_of(transaction: DatabaseTransaction, person: bytes) -> dict[bytes, Channel]:
@@ -107,6 +121,7 @@ def remove(transaction: DatabaseTransaction, key: bytes) -> None:
     """Delete a channel and its pending notification."""
     for table in (CHANNELS, QUEUE):
         transaction.execute(table.delete().where(table.c.key == key))
+    failed_items.finish(transaction, JobItem(DELIVERY_JOB, key))
 
 
 def remove_lost_devices(transaction: DatabaseTransaction, person: bytes, keys_replaced_ms: int) -> None:
@@ -173,17 +188,14 @@ def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Pendi
         .limit(limit)
     )
     return [
-        Pending(row.key, transaction.unpack(row.channel, Channel), row.is_urgent, row.revision, row.failures)
+        Pending(row.key, row.patient, row.channel, row.is_urgent, row.revision, row.failures)
         for row in transaction.execute(query).all()
     ]
 
 
-def finish(transaction: DatabaseTransaction, notification: Pending, now_ms: int) -> None:
+def finish(transaction: DatabaseTransaction, notification: Pending, sent_ms: int) -> None:
     """Remove a notification from the queue, unless another one has been merged into it in the meantime."""
     statement = QUEUE.update().where(QUEUE.c.key == notification.key)
-    sent_ms = (
-        0 if notification.channel.code else now_ms
-    )  # A confirmation code does not delay the first notification.
     transaction.execute(
         statement.where(QUEUE.c.revision == notification.revision).values(due_ms=None, sent_ms=sent_ms)
     )
@@ -193,6 +205,36 @@ def postpone(transaction: DatabaseTransaction, notification: Pending, until_ms: 
     """Schedule another attempt to send a notification, and count the failure."""
     changes = {"due_ms": until_ms, "failures": notification.failures + 1}
     transaction.execute(QUEUE.update().where(QUEUE.c.key == notification.key).values(changes))
+
+
+def clear_lost_request(transaction: DatabaseTransaction, notification: Pending) -> None:
+    """Record that a channel's owner was asked to repeat their request."""
+    is_channel = CHANNELS.c.key == notification.key
+    if (row := transaction.execute(CHANNELS.select().where(is_channel)).first()) is not None:
+        channel = msgspec.structs.replace(transaction.unpack(row.channel, Channel), has_lost_request=False)
+        transaction.execute(
+            CHANNELS.update().where(is_channel).values(channel=transaction.pack(row.patient, channel))
+        )
+
+
+def note_failure(
+    transaction: DatabaseTransaction, notification: Pending, error: Exception, now_ms: int
+) -> None:
+    """Store a notification as a failed item, unless its channel has been removed in the meantime."""
+    if transaction.execute(QUEUE.select().where(QUEUE.c.key == notification.key)).first() is not None:
+        failed_items.record(transaction, notification.item, error, now_ms)
+        failed_items.reschedule(transaction, notification.item, NEVER_MS)
+
+
+def revisit(transaction: DatabaseTransaction, now_ms: int) -> None:
+    """Queue the failed notifications that an operator has retried, and drop those that an operator has discarded."""
+    for row in failed_items.due(transaction, DELIVERY_JOB, 0):
+        item, due_ms = JobItem(DELIVERY_JOB, row.item), None if row.is_discarded else now_ms
+        transaction.execute(QUEUE.update().where(QUEUE.c.key == row.item).values(due_ms=due_ms, failures=0))
+        if row.is_discarded:
+            failed_items.finish(transaction, item)
+        else:
+            failed_items.reschedule(transaction, item, NEVER_MS)
 
 
 def export(transaction: DatabaseTransaction, person: bytes) -> Iterator[tuple[str, object]]:

@@ -25,7 +25,7 @@ from consilium.node.services.private_data.peer_messages import COPY_FORMAT, DIGE
 from consilium.node.services.private_data.service import PrivateDataService
 from consilium.node.services.private_data.sweep import PrivateDataSweep
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import BackgroundJob, Periodic, Service
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.private_data import PrivateDataIndex
 
@@ -126,11 +126,18 @@ class PrivateDataRepair:
         )
         return needs_copies and (not self._is_complete or is_stale)
 
-    async def run(self) -> None:
-        """Answer peers and check the copies, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._requests.run())
-            await periodically(WATCH_EVERY_S, self._check_if_due, rest_factor=REST_FACTOR)
+    def jobs(self) -> list[BackgroundJob]:
+        """Declare the jobs that answer peers and check the copies."""
+        return [
+            Service("private data repair requests", self._requests.run),
+            Periodic(
+                "private data repair",
+                WATCH_EVERY_S,
+                self._check_if_due,
+                wait_first=False,
+                rest_factor=REST_FACTOR,
+            ),
+        ]
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a peer message whose kind is in KINDS. Raises Refused if it is malformed."""

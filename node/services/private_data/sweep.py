@@ -15,7 +15,7 @@ import structlog
 
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import Periodic
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import PrivateDataIndex
@@ -59,9 +59,9 @@ class PrivateDataSweep:
         self._index = index
         self._is_current = is_current
 
-    async def run(self) -> None:
-        """Run until cancelled. Only a local fault ends the task."""
-        await periodically(PAUSE_S, self.round, rest_factor=PAUSE_FACTOR)
+    def job(self) -> Periodic:
+        """Declare the job that sweeps."""
+        return Periodic("private data sweep", PAUSE_S, self.round, wait_first=False, rest_factor=PAUSE_FACTOR)
 
     async def round(self) -> int:
         """Delete unreferenced private data, and return the number of items."""

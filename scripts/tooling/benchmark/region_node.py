@@ -32,9 +32,9 @@ if __name__ == "__main__":
         patch.object(Survey, "_scan_page", _end_scan),
         patch.object(Verification, "run", _wait_forever),
         patch.object(ExpiringEntries, "search", _wait_forever),
-        patch.object(ClaimedAccounts, "run", _wait_forever),
-        patch.object(PrivateDataSweep, "run", _wait_forever),
-        patch.object(RetentionExpiry, "run", _wait_forever),
+        patch.object(ClaimedAccounts, "_round", _wait_forever),
+        patch.object(PrivateDataSweep, "round", _wait_forever),
+        patch.object(RetentionExpiry, "due_patients", lambda _: []),
         patch.object(backup_service, "PAUSE_MAX_S", 0),
     ):
         runpy.run_module("consilium.cli.main", run_name="__main__")

@@ -2366,6 +2366,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Notifications are turned on for too many devices.",
             "Turn them off for all devices, and then on for those that you still use.",
         ),
+        "notifications.undelivered": _entry(
+            "The push service or the mail server rejected a notification, or did not accept it for two days.",
+            "Repair the cause, and run `consilium jobs retry`. If the address no longer works, discard the item.",
+        ),
         "notifications.wrong_code": _entry(
             "The confirmation code is wrong.",
             "Enter the code from the most recent email.",

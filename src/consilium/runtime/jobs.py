@@ -84,6 +84,22 @@ async def in_own_task(work: Awaitable[_Result]) -> _Result:
         raise
 
 
+async def despite_failures(steps: Iterable[Callable[[], Awaitable[object]]]) -> None:
+    """Run every step even if one fails, and then raise the first error.
+
+    Use this for work that must run without a database, and that the next round finds again. Otherwise, use
+    `database.jobs.for_each`.
+    """
+    errors: list[Exception] = []
+    for step in steps:
+        try:
+            await in_own_task(step())
+        except Exception as error:  # noqa: BLE001 - The first one is raised below, and hides the others until it passes.
+            errors.append(error)
+    if errors:
+        raise errors[0]
+
+
 class JobProgress:
     """Receives a running job's successes and failures, and logs each kind of failure at a limited rate."""
 

@@ -19,17 +19,12 @@ from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, ContractHarn
 from tests.unit.contracts.erasure.lost_blocks import lost_branch
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.ingest.journals import rows_about
+from tests.unit.node.app.retention_expiry_fixtures import chain_of
 
 
-def chain_of(world, state, *event_kinds):
-    """Return a chain on which Petra and Paul are erased, and each erasure has events of these kinds."""
-    return SimpleNamespace(
-        state=state,
-        base=0,
-        tip=SimpleNamespace(time_ms=world.time_ms),
-        state_rows=lambda: [(b"", ERASED_PATIENTS.key(patient.id), b"") for patient in (PETRA, PAUL)],
-        events_of=lambda *_: [(None, SimpleNamespace(kind=kind.name)) for kind in event_kinds],
-    )
+def run_round(expiry):
+    for patient in expiry.due_patients():
+        expiry.expire(patient)
 
 
 @pytest.mark.parametrize("event_kinds", [(), (CARRIED, RESTORED)], ids=["enforced", "restored"])
@@ -41,10 +36,10 @@ def test_a_rule_that_a_recovery_has_lost_keeps_its_rows_for_exactly_its_period(e
     state = StateWithErasures(world.state, [executed_in(branch.state, request.erasure)])
     chain, erased = chain_of(world, state, *event_kinds), []
     expiry = RetentionExpiry(chain, NORTH.id, erased.append, ends_on_withdrawal=True, has_recovered=True)
-    expiry.round()
+    run_round(expiry)
     assert erased == []
     chain.tip.time_ms += 3 * DAY_MS
-    expiry.round()
+    run_round(expiry)
     assert erased == [PETRA.id]
 
 
@@ -73,12 +68,12 @@ def test_an_erasure_keeps_only_retained_rows_and_deletes_them_when_retention_end
     erase(PETRA.id)
     erase(PAUL.id)
     restarted = RetentionExpiry(chain, NORTH.id, erase)
-    restarted.round()
+    run_round(restarted)
     assert left() == ({b"payment": "Petra's invoice"}, [])
     assert IntakeJournal(database).person(PETRA.id) is None
 
     chain.tip.time_ms += DAY_MS
-    restarted.round()
+    run_round(restarted)
     assert left() == ({}, [])
     assert rows_about(database, PETRA.id) == set()
 
@@ -93,12 +88,12 @@ def test_a_kept_key_is_destroyed_at_the_start_and_a_withdrawal_can_end_the_perio
     expiry = RetentionExpiry(
         chain, NORTH.id, erased.append, PETRA.id.__eq__, ends_on_withdrawal=ends_on_withdrawal
     )
-    expiry.round()
-    expiry.round()
+    run_round(expiry)
+    run_round(expiry)
     assert erased == [PETRA.id]
 
     world.ok(NORTH, DeclareRetention("accounts", "legal-obligation", 0))
     chain.state = world.state
-    expiry.round()
-    expiry.round()
+    run_round(expiry)
+    run_round(expiry)
     assert erased[1:] == ([PETRA.id, PAUL.id] if ends_on_withdrawal else [])

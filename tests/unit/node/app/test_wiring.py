@@ -206,8 +206,9 @@ async def test_a_failure_outside_consensus_is_reported_and_retried(
 ) -> None:
     monkeypatch.setattr(jobs, "RESTART", jobs.RESTART._replace(first_s=0.01))
     with monkeypatch.context() as broken:
-        for part in (Housekeeper, Oversight, Eraser, Replicator, Checker, RuleWatch):
+        for part in (Housekeeper, Eraser, Replicator, Checker, RuleWatch):
             broken.setattr(part, "run", unable)
+        broken.setattr(Oversight, "check", unable)
         async with started(folder) as (node, rpc):
             await records.enrol(node.session(rpc), "practitioner", Wallet.create("one"))
             status = await rpc.status()

@@ -19,6 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.backup import journal, service
 from consilium.node.backup.repository import open_repository
 from consilium.node.backup.verify import backup_state
+from consilium.runtime.jobs import JobRunner
 from consilium.runtime.retry import Retry
 from tests.unit.gateway.audit.outbox_fixtures import message_about
 
@@ -96,7 +97,7 @@ async def test_the_node_takes_a_backup_after_an_upgrade(institution):
     async def newest_backup():
         return read_status(config.data_dir).newest, backups._upgrade_lock.locked()
 
-    task = asyncio.create_task(backups.watch_status())
+    task = asyncio.create_task(JobRunner([backups.status_job()]).run())
     try:
         await Retry(first_s=0.05, max_s=0.05, within_s=100).poll(
             newest_backup, lambda state: state == ("2", False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import nullcontext
 
+import msgspec
 import pytest
 
 from consilium.appkit import PrivacyHooks, plugins
@@ -296,6 +297,29 @@ async def test_every_institution_erases_a_whole_patient_from_its_database_even_a
         await node.eraser.round()
     assert erased == [PATIENT, PATIENT]
     assert [len(node.submitter.submitted) for node in both] == [1, 0]
+
+
+@pytest.mark.parametrize("error", [KeyError("bug"), Refused("database.damaged")], ids=repr)
+async def test_a_patient_whose_erasure_fails_holds_up_no_other(
+    chain: Chain, nodes: list[Node], error
+) -> None:
+    author, other_patient, erased = nodes[1], b"o" * 16, []
+    faults = {other_patient: error}
+
+    def erase_patient(patient: bytes) -> None:
+        if patient in faults:
+            raise faults.pop(patient)
+        erased.append(patient)
+
+    author.eraser._erase_patient = erase_patient
+    chain.erase(msgspec.structs.replace(of_patient(), erasure=bytes(16), patient=other_patient))
+    chain.erase(of_patient())
+    await rounds(author)
+    with pytest.raises(KeyError) if isinstance(error, KeyError) else nullcontext():
+        await author.eraser.round()
+    assert (erased, len(author.submitter.submitted), author.eraser.unattested) == ([PATIENT], 1, 1)
+    await author.eraser.round()
+    assert erased == [PATIENT, other_patient]
 
 
 def test_erasures_are_applied_again_to_a_restored_database(chain: Chain, database) -> None:

@@ -10,6 +10,7 @@ from consilium.contracts.registry import operation
 from consilium.node.custody.resharing import service
 from consilium.node.custody.resharing.report import RepairReport
 from consilium.node.custody.resharing.service import IDLE_PAUSE_S, PAUSE_S, Repair, RepairPolicy
+from consilium.runtime.jobs import JobRunner
 from consilium.testkit.virtual_time import VirtualTimeLoop
 
 IDLE = RepairReport(scanning=False, height=7)
@@ -34,7 +35,7 @@ def test_an_idle_task_resumes_after_a_change(change, monkeypatch):
             chain=chain, is_current=lambda: True, policy=RepairPolicy(), **dict.fromkeys(UNUSED, MagicMock())
         )
         repair.report, repair.round = IDLE, AsyncMock(return_value=False)
-        task = asyncio.create_task(repair.run())
+        task = asyncio.create_task(JobRunner([repair.job()]).run())
         await asyncio.sleep(IDLE_PAUSE_S + PAUSE_S / 2)
         assert repair.round.await_count == 2
         change(repair, chain, survey)

@@ -18,6 +18,7 @@ from consilium.node.membership.addresses import AddressExchange, SignedAddress, 
 from consilium.node.membership.genesis import ceremony
 from consilium.node.peers.messages import Kind
 from consilium.runtime import files
+from consilium.runtime.jobs import JobRunner
 
 CHAIN_ID = bytes(range(32))
 SETTLE_S = 3 * addresses.RETRY_S
@@ -90,7 +91,7 @@ class Network:
     async def running(self):
         for node in self.nodes:
             await node.reload()
-        tasks = [asyncio.create_task(node.exchange.run()) for node in self.nodes]
+        tasks = [asyncio.create_task(JobRunner(node.exchange.jobs()).run()) for node in self.nodes]
         try:
             await asyncio.sleep(SETTLE_S)
             yield

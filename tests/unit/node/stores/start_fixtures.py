@@ -14,9 +14,10 @@ from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.invitations.joining_node import install_genesis
 from consilium.node.stores.disk import open_stores
-from consilium.node.stores.milestone import keep_milestone
+from consilium.node.stores.milestone import milestone_job
 from consilium.node.stores.promises import VoteLogWriter
 from consilium.runtime.files import create_secret
+from consilium.runtime.jobs import JobRunner
 from consilium.testkit.memory.chain import BLOCK_MS, START_MS
 
 PASSPHRASE = "a passphrase for tests"
@@ -64,4 +65,4 @@ def grow(config, block_count, generation=0):
 
 async def update_milestone(folder, executor):
     with suppress(TimeoutError):
-        await asyncio.wait_for(keep_milestone(folder, executor), 2.5)
+        await asyncio.wait_for(JobRunner([milestone_job(folder, executor)]).run(), 2.5)

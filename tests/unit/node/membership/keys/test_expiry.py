@@ -16,6 +16,7 @@ from consilium.contracts.people import credentials
 from consilium.ledger import codec
 from consilium.node.membership.keys import expiry
 from consilium.node.membership.keys.expiry import ExpiringItem, ExpiryWatch
+from consilium.runtime.jobs import JobRunner
 from consilium.storage.chain import ChainStore
 from consilium.testkit import contracts as w
 from tests.unit.contracts.network.governance_fixtures import NEW_NODE, A, B, C, Council
@@ -156,7 +157,7 @@ async def test_the_status_reports_searching_until_the_first_search_ends(
     monkeypatch.setattr(expiry, "certificates", lambda config: [])
     chain = cast(ChainStore, Chain(world))
     task = asyncio.create_task(
-        Watched(lambda: cast(Config, None), chain, lambda: world.validators, A.id).run()
+        JobRunner(Watched(lambda: cast(Config, None), chain, lambda: world.validators, A.id).jobs()).run()
     )
     try:
         async with asyncio.timeout(10):

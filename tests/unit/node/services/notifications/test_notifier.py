@@ -24,6 +24,7 @@ from consilium.config.sections.services import NotificationsSection
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.registry import default_registry
 from consilium.contracts.writing.corrections import Correct
+from consilium.database.jobs import failed_items
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
 from consilium.node.services.notifications import events, mail, messages, notifier, push, settings, store
@@ -233,6 +234,75 @@ async def test_retries_are_durable_and_bounded_and_a_dead_subscription_is_remove
             made.append(len(await institution.run(later_ms)))
         assert made == attempts
     assert institution.configure(PETRA.id, ShowSettings()).devices == []
+
+
+def stored_failures(database):
+    with database.read() as transaction:
+        return failed_items.oldest(transaction, "", 0, 10)
+
+
+async def test_an_abandoned_notification_is_stored_until_an_operator_retries_or_discards_it(
+    institution, monkeypatch
+):
+    monkeypatch.setattr(notifier, "ATTEMPTS_MAX", 1)
+    database = institution.database
+    institution.subscribe()
+    for is_discarded in (False, True):
+        accepting_status, institution.servers.push_status = institution.servers.push_status, 503
+        institution.notifier.notify(PETRA.id)
+        assert len(await institution.run(HOUR_MS)) == 1
+        assert await institution.run(HOUR_MS) == []
+        (item,) = stored_failures(database)
+        assert (item.state, item.code) == ("failed", "notifications.undelivered")
+        institution.servers.push_status = accepting_status
+        with database.write() as transaction:
+            if is_discarded:
+                failed_items.request_discard(transaction, item.id)
+            else:
+                failed_items.request_retry(transaction, "", item.id)
+        assert len(await institution.run()) == (0 if is_discarded else 1)
+        assert stored_failures(database) == []
+
+
+@pytest.mark.parametrize("error", [KeyError("bug"), Refused("database.damaged")], ids=repr)
+async def test_a_failing_event_or_channel_holds_up_no_other_notification(institution, monkeypatch, error):
+    institution.subscribe(name="petra")
+    institution.subscribe(PAUL, name="paul")
+    recipients, send = events.recipients, push.PushSender.send
+
+    def failing_recipients(page, *arguments):
+        if any(event.kind == "emergency.declared" for event in page):
+            raise error
+        return recipients(page, *arguments)
+
+    async def failing_send(sender, http, channel, message):
+        if channel.address.endswith("petra"):
+            raise error
+        return await send(sender, http, channel, message)
+
+    institution.emit("emergency.declared")
+    institution.emit("recovery.proposed")
+    with monkeypatch.context() as faults:
+        faults.setattr(events, "recipients", failing_recipients)
+        faults.setattr(push.PushSender, "send", failing_send)
+        assert [request.path for request, _ in await institution.run()] == ["/push/paul"]
+    jobs = [item.job for item in stored_failures(institution.database)]
+    assert jobs == ["notification events", "notification delivery"]
+    institution.restart()
+    pushes = await institution.run(events.AGE_MS_MAX)
+    assert sorted(request.path for request, _ in pushes) == ["/push/paul", "/push/petra"]
+    assert stored_failures(institution.database) == []
+
+
+async def test_a_guardian_is_asked_once_to_repeat_a_lost_request(institution):
+    device = institution.subscribe(PAUL)
+    institution.notifier.tell_of_lost_request(PAUL.id)
+    institution.emit("records.completed")
+    ((_, body),) = await institution.run()
+    assert device.show(body)["title"] == "Please repeat your recent request"
+    institution.notifier.notify(PAUL.id)
+    ((_, body),) = await institution.run(HOUR_MS)
+    assert device.show(body)["title"] == "News in your patient portal"
 
 
 async def test_replacing_lost_keys_removes_the_earlier_push_subscriptions(institution):

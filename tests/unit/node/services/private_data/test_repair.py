@@ -16,6 +16,7 @@ from consilium.ledger.state import STATE_KEY_BYTES_MAX
 from consilium.node.peers.messages import Kind
 from consilium.node.services.private_data import repair, service
 from consilium.node.services.private_data.peer_messages import DIGESTS_MAX, LIMITS, Copy, CopyAsk
+from consilium.runtime.jobs import JobRunner
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault import private_data
 from consilium.storage.vault.private_data import PrivateDataEntry, PrivateDataIndex
@@ -61,7 +62,7 @@ class Network:
 
     @asynccontextmanager
     async def running(self):
-        tasks = [asyncio.create_task(node_repair.run()) for node_repair in self.repairs]
+        tasks = [asyncio.create_task(JobRunner(node_repair.jobs()).run()) for node_repair in self.repairs]
         try:
             yield self
         finally:
