@@ -68,5 +68,8 @@ class RecordWithdrawer:
                     return
                 if is_transient_error(refusal):
                     continue
-                _log.info("receiving.not_erased", erasure=erasure_id.hex(), code=refusal.code)
+                # An earlier attempt may have timed out after the ledger had carried out the erasure.
+                request = await self._session.state(ERASURES, erasure_id)
+                if request is None or request.outcome != "carried-out":
+                    _log.info("receiving.not_erased", erasure=erasure_id.hex(), code=refusal.code)
             await asyncio.to_thread(self._inbox.unschedule_erasure, erasure_id)

@@ -1,0 +1,299 @@
+"""A step that background work repeats after a timeout recognises its own earlier success."""
+
+from __future__ import annotations
+
+import pytest
+from structlog.testing import capture_logs
+
+from consilium.applications.devices import client as devices, contract as devices_contract
+from consilium.applications.devices.database import alerts
+from consilium.applications.devices.model.measurements import OXYGEN
+from consilium.applications.devices.tests.home import MINUTE_MS, home
+from consilium.applications.devices.workflows.hub import sync_alerts
+from consilium.client.operations.charts import erasure
+from consilium.client.operations.consent import representation
+from consilium.client.operations.identity import managed
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.erasure.erasure import CONTEST_MS
+from consilium.contracts.erasure.erasure_types import ERASURES
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.people.protection import PROTECTIONS
+from consilium.contracts.writing.segments import SEGMENT_RECORDS_MAX
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.queue import pipeline
+from consilium.ingest.queue.api import Change
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.errors import Refused
+from consilium.testkit.contracts import some
+from consilium.testkit.memory.network import staff
+from tests.architecture.rules import PROJECT
+from tests.support.submitted_operations import submitted_operations
+from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.sources import NORA, Sources, observation
+
+pytestmark = pytest.mark.integration
+
+CODE_SYSTEMS = "http://terminology.hl7.org/CodeSystem"
+
+
+class LostAnswer:
+    """Answers the first transaction with an operation with a timeout, although the ledger commits it.
+
+    A late transaction commits only just before the next one, so the repeated step cannot see it beforehand.
+
+    Attributes:
+        successes: The ids of the transactions with the operation that the ledger has accepted.
+    """
+
+    def __init__(self, monkeypatch, operation, is_late):
+        self.successes, self.is_armed, self.has_struck = set(), False, False
+        late_transactions, real_send = [], Session.send
+
+        def has_operation(signed):
+            return self.is_armed and any(step.name == operation for step in signed.value.operations)
+
+        async def commit(session, signed, **options):
+            committed = await real_send(session, signed, **options)
+            if has_operation(signed) and committed.leaf.code == "ok":
+                self.successes.add(signed.id)
+            return committed
+
+        async def send(session, signed, **options):
+            while late_transactions:
+                await commit(session, late_transactions.pop(), certified=True)
+            if self.has_struck or not has_operation(signed):
+                return await commit(session, signed, **options)
+            self.has_struck = True
+            if is_late:
+                late_transactions.append(signed)
+            else:
+                await commit(session, signed, certified=True)
+            raise Refused("rpc.timeout")
+
+        monkeypatch.setattr(Session, "send", send)
+        monkeypatch.setattr(pipeline, "TRY_AGAIN_MS", 10)
+
+    async def repeat(self, step):
+        """Run a job's step twice. Only the timeout may make it fail."""
+        self.is_armed = True
+        had_struck = self.has_struck
+        try:
+            await step()
+        except Refused as refusal:
+            if had_struck or refusal.code != "rpc.timeout":
+                raise
+        await step()
+
+
+async def record(hospital, *changes):
+    sources = Sources(hospital)
+    await sources.connector(*changes)
+    await sources.drain()
+    assert not ReviewQueue(hospital.database).page()
+    return sources
+
+
+async def record_correction(hospital):
+    sources = await record(hospital, observation("pulse", 62))
+    assert await sources.values() == [62]
+    assert sum(line.later is not None for line in await sources.lines()) == 1
+
+
+def managed_session(hospital):
+    wallets = ManagedWallets(hospital.database)
+    (stored_wallet,) = wallets.all()
+    return hospital.care.session(wallets.open(stored_wallet, str))
+
+
+async def admit_patient(lost_answer, opened, _):
+    async with opened() as hospital:
+        await managed.opt_in(hospital.care.north)
+        lost_answer.is_armed = True
+        assert await (await record(hospital, NORA, observation("pulse", 61))).values() == [61]
+        protection = await hospital.care.north.state(PROTECTIONS, Sources(hospital).account())
+        assert len(protection.request_keys) == 1
+
+
+async def apply_opt_out(lost_answer, opened, _):
+    opt_out = {
+        "resourceType": "Consent",
+        "id": "choice",
+        "status": "active",
+        "scope": {"coding": [{"system": f"{CODE_SYSTEMS}/consentscope", "code": "patient-privacy"}]},
+        "category": [{"text": "Sharing"}],
+        "patient": {"reference": f"Patient/{NORA['id']}"},
+        "policyRule": {"coding": [{"system": f"{CODE_SYSTEMS}/v3-ActCode", "code": "OPTIN"}]},
+        "provision": {"type": "deny"},
+    }
+    async with opened() as hospital:
+        await record(hospital, NORA)
+        lost_answer.is_armed = True
+        await record(hospital, opt_out)
+
+
+async def record_many_results(lost_answer, opened, _):
+    values = list(range(SEGMENT_RECORDS_MAX + 1))
+    async with opened() as hospital:
+        await record(hospital, NORA)
+        lost_answer.is_armed = True
+        sources = await record(hospital, *(observation(f"pulse-{value}", value) for value in values))
+        assert await sources.values() == values
+
+
+async def correct_result(lost_answer, opened, _):
+    async with opened() as hospital:
+        await record(hospital, NORA, observation("pulse", 61))
+        lost_answer.is_armed = True
+        await record_correction(hospital)
+
+
+async def correct_result_without_basis(lost_answer, opened, _):
+    async with opened() as hospital:
+        await record(hospital, NORA, observation("pulse", 61))
+        care, wallets = hospital.care, []
+        await representation.take_over(
+            managed_session(hospital), Wallet.create("nora", "patient"), wallets.append
+        )
+        await care.tick()
+        await records.deliver_shares(care.session(wallets[-1]), wallets[-1], {care.north.identity: care.rpc})
+        await care.pass_time(366 * DAY_MS)
+    lost_answer.is_armed = True
+    async with opened() as hospital:
+        await record_correction(hospital)
+
+
+async def record_in_erased_category(lost_answer, opened, _):
+    async with opened() as hospital:
+        await record(hospital, NORA)
+        patient = managed_session(hospital)
+        compartment = (await records.class_map_from(patient, patient.wallet)).compartment(GENERAL)
+        await erasure.request(patient, "consent-withdrawn", compartment=compartment)
+        await hospital.care.tick()
+        lost_answer.is_armed = True
+        await record(hospital, observation("pulse", 61))
+        assert hospital.care.custodian._shares.share(compartment, 1) is not None
+
+
+async def erase_wrong_result(lost_answer, opened, _):
+    async with opened() as hospital:
+        await record(hospital, NORA, observation("pulse", 61))
+        lost_answer.is_armed = True
+        await record(hospital, Change("Observation/pulse", None, is_error=True))
+        (erasure_id,) = hospital.road._inbox.due_erasures(2**60)
+        await hospital.care.pass_time(CONTEST_MS + DAY_MS)
+        with capture_logs() as log_entries:
+            await lost_answer.repeat(hospital.road._withdrawer.carry_out)
+        assert "receiving.not_erased" not in [entry["event"] for entry in log_entries]
+        await hospital.care.tick()
+        assert (await hospital.care.north.state(ERASURES, erasure_id)).outcome == "carried-out"
+        assert not hospital.road._inbox.due_erasures(2**60)
+
+
+async def raise_alert(lost_answer, _, folder):
+    rule = "oxygen saturation below 90 % in three readings in a row"
+    async with home(folder) as patient_home:
+        session, store = patient_home.care.north, patient_home.book
+        responders = ((await staff(session, "nurse")).identity,)
+        await devices.plan(
+            session, some("plan"), devices_contract.rules_digest(bytes(16), rule), responders, 15
+        )
+        plan = alerts.Plan("lungs", some("plan"), bytes(16), rule, responders, 15)
+        patient = patient_home.care.petra.identity
+        await store.change(lambda transaction: alerts.keep_plan(transaction, plan))
+        await store.change(
+            lambda transaction: alerts.watch(transaction, patient, "lungs", patient_home.now_ms)
+        )
+        for reading_number in (1, 2, 3):
+            await patient_home.measure(reading_number, 85, kind=OXYGEN)
+        await patient_home.pass_time(MINUTE_MS)
+        await lost_answer.repeat(patient_home.gateway.tick)
+        assert [alert.state for alert in await sync_alerts(session, store)] == ["flagged"]
+        assert (await devices.anchored(session, session.identity)).count == 1
+
+
+SCENARIOS = {
+    "consent.grant": apply_opt_out,
+    "corrections.announce": correct_result_without_basis,
+    "corrections.correct": correct_result,
+    "devices.anchor": raise_alert,
+    "devices.flag": raise_alert,
+    "erasure.carry_out": erase_wrong_result,
+    "erasure.request": erase_wrong_result,
+    "identity.enrol": admit_patient,
+    "managed.protect": admit_patient,
+    "records.anchor": correct_result,
+    "records.anchor_segment": record_many_results,
+    "records.begin_epoch": record_in_erased_category,
+    "records.open_compartments": admit_patient,
+    "representation.appoint": admit_patient,
+}
+IDEMPOTENT = {"corrections.correct", "devices.anchor", "managed.protect"}
+"""The ledger accepts a repetition of these operations without a second effect, which their scenarios check."""
+
+_OUTBOX = (
+    "tests/unit/client/transactions/test_outbox.py::test_an_outbox_entry_stays_pending_after_a_lost_response"
+)
+_CLAIMS = "src/consilium/applications/claims/tests"
+TESTED_ELSEWHERE = {
+    **dict.fromkeys(("claims.appeal", "claims.confirm", "claims.submit", "claims.void"), _OUTBOX),
+    **dict.fromkeys(
+        ("claims.answer", "claims.pay"),
+        f"{_CLAIMS}/test_unattended.py::test_a_lost_response_repeats_no_approval_and_no_payment",
+    ),
+    "claims.cover": f"{_CLAIMS}/test_following.py::"
+    "test_retrying_a_coverage_after_a_timeout_does_not_issue_a_second_card",
+    "erasure.attest": "tests/unit/node/custody/test_eraser.py::"
+    "test_a_failed_attestation_stays_pending_until_the_ledger_has_it",
+    "readings.commit": "tests/unit/node/custody/local_reads/test_committer.py::"
+    "test_every_log_entry_is_committed_exactly_once",
+}
+NOT_A_STEP = {
+    "access.request": "Each attempt is a read of its own, and the patient sees each one.",
+    "devices.plan": "Only a request submits it, through the class that the job also uses.",
+    "managed.countersign": "It only accompanies another operation.",
+}
+NOT_YET_TESTED = {
+    *(
+        "custody.note_removal",
+        "custody.reshare",
+        "datasets.earn",
+        "disclosure.attest",
+        "emergency.report_overdue",
+    ),
+    *(
+        "erasure.destroy_key",
+        "erasure.restore",
+        "federation.follow",
+        "governance.admit",
+        "governance.propose",
+    ),
+    *("governance.ready", "governance.report_evidence", "governance.returned", "prescription.cancel"),
+    *("prescription.claim", "prescription.hold", "prescription.release", "prescription.resume"),
+    *("questions.contribute", "questions.decline", "recovery.cancel", "recovery.complete", "rewards.confirm"),
+    *("rules.equipped", "summary.report", "takeover.complete", "writing.order"),
+}
+"""No test loses the answer to these operations. Never add to this set."""
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["committed at once", "committed late"])
+@pytest.mark.parametrize("operation", SCENARIOS)
+async def test_a_repeated_step_succeeds_without_a_second_effect(
+    operation, is_late, opened, tmp_path, monkeypatch
+):
+    lost_answer = LostAnswer(monkeypatch, operation, is_late)
+    await SCENARIOS[operation](lost_answer, opened, tmp_path)
+    assert lost_answer.has_struck
+    assert len(lost_answer.successes) in ((1, 2) if operation in IDEMPOTENT else (1,))
+
+
+def test_every_operation_of_background_work_is_accounted_for():
+    operations, listed = submitted_operations(), {*SCENARIOS, *TESTED_ELSEWHERE, *NOT_A_STEP, *NOT_YET_TESTED}
+    assert operations == listed, (
+        f"add {sorted(operations - listed)}, and remove {sorted(listed - operations)}"
+    )
+    for test_id in TESTED_ELSEWHERE.values():
+        path, name = test_id.split("::")
+        assert f"def {name}(" in (PROJECT / path).read_text("utf-8")
