@@ -41,21 +41,13 @@ OTHER_QUESTIONS = {
     ),
 }
 NOT_YET_CONVERTED = {
-    "applications/claims/workflows/lost_claims.py",
-    "applications/claims/workflows/members.py",
-    "applications/claims/workflows/sync.py",
-    "applications/devices/workflows/hub.py",
-    "applications/devices/workflows/recording.py",
     "applications/visit/client/__init__.py",
     "gateway/charts/foreign.py",
     "gateway/charts/openings.py",
     "gateway/charts/records.py",
     "gateway/connector/submission.py",
     "gateway/oversight/access_indexer.py",
-    "gateway/shared/notice_delivery.py",
-    "gateway/writes/filed_entries.py",
     "node/custody/eraser.py",
-    "node/custody/lost_erasures/service.py",
     "node/membership/keys/renewal.py",
 }
 """These modules still have a rule of their own. Never add to this set."""
