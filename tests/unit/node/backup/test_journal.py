@@ -19,6 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.backup import journal, service
 from consilium.node.backup.repository import open_repository
 from consilium.node.backup.verify import backup_state
+from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.jobs import JobRunner
 from consilium.runtime.retry import Retry
 from tests.unit.gateway.audit.outbox_fixtures import message_about
@@ -164,3 +165,31 @@ async def test_a_migrated_response_is_replayed_until_an_erasure_destroys_its_key
     database.erase(ADA, [routes.SCHEMA])
     with database.read() as transaction, pytest.raises(Refused, match=r"database\.erased"):
         list(map(transaction.decrypt, shares))
+
+
+async def test_the_journals_job_opens_its_target_again_after_a_failure(institution, monkeypatch):
+    institution.back_up()
+    shippers, ship, failing_parts = [], service._ship, FailingParts()
+
+    def fail_once(config, shipper, **options):
+        shippers.append(shipper)
+        if len(shippers) == 1:
+            raise Refused("database.unreachable")
+        ship(config, shipper, **options)
+
+    async def status():
+        return runner.status()[0]
+
+    monkeypatch.setattr(service, "_ship", fail_once)
+    backups = service.BackupService(institution.config, institution.stores, lambda: institution.database)
+    runner = JobRunner([backups.journal_job()], failing_parts=failing_parts)
+    task = asyncio.create_task(runner.run())
+    try:
+        job = await Retry(first_s=0.05, within_s=60).poll(status, lambda job: job.last_success_ms is not None)
+    finally:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+    assert job.last_success_ms is not None
+    assert shippers[0] is not shippers[1]
+    assert failing_parts.status() == []
