@@ -374,8 +374,15 @@ async def wait_for_nobody(doctor: Visitor) -> None:
     await page.get_by_role("link", name="Ben Kurz").click()
     await page.get_by_role("button", name="Join now").click()
     await page.get_by_text("If the patient does not come").wait_for()
-    await page.evaluate("() => { document.querySelector('cs-attending').nowMs += 30 * 60_000; }")
-    await page.get_by_role("button", name="The patient did not come").click()
+    # The page's next refresh resets its clock and removes the button, so the click must follow in the same step.
+    await page.evaluate("""async () => {
+        const attending = document.querySelector("cs-attending");
+        attending.nowMs += 30 * 60_000;
+        await attending.updateComplete;
+        [...attending.renderRoot.querySelectorAll("button")]
+            .find((button) => button.textContent.includes("The patient did not come"))
+            .click();
+    }""")
     await page.get_by_text("You have not waited ten minutes yet").wait_for()
     assert "400" in doctor.complaints.pop()  # the browser's word for the ledger's no
 
