@@ -15,7 +15,7 @@ from consilium.appkit.cli.output import Report, reporting
 from consilium.cli.records import import_progress, import_run
 from consilium.cli.records.import_results import ImportResults
 from consilium.cli.records.import_run import ImportRun
-from consilium.cli.records.import_workers import Importer
+from consilium.cli.records.import_workers import Importer, WorkerSetup
 from consilium.client.operations.network import governance
 from consilium.client.operations.network.history import events_of, records_of
 from consilium.client.rpc import lockstep
@@ -267,7 +267,7 @@ async def test_ctrl_c_finishes_the_groups_in_progress_and_starts_no_more(hospita
     monkeypatch.setattr(bulk, "GROUP_PATIENTS_MAX", 1)
     monkeypatch.setattr(import_run, "WORKER_RESOURCES_MIN", 0)
     monkeypatch.setattr(Report, "note", note)
-    workers = Workers(SimpleNamespace(submit=submit), 1), None
+    workers = Workers(SimpleNamespace(submit=submit), 1), WorkerSetup(None, [], b"", None, None)
     loading = asyncio.create_task(hospital.load(chart(200, 1), chart(300, 1), workers=workers))
     with pytest.raises(asyncio.CancelledError):
         await loading
