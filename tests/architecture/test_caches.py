@@ -42,7 +42,6 @@ EXCEPTIONS = {
 
 NOT_YET_CONVERTED = {
     "gateway/writes/store.py",
-    "node/custody/emergency/oversight.py",
 }
 """These are caches that should use `runtime.cache`. Do not add to this set."""
 
