@@ -534,8 +534,9 @@ class ChangeSubmitter:
         try:
             batch = await self._enqueue(patient_reference, changes)
         except Refused as refusal:
+            # A restore suspends only new patients, and the other patients' changes must not wait for that.
             if (
-                is_transient_error(refusal)
+                (is_transient_error(refusal) and refusal.code != "records.enrolment_suspended")
                 or refusal.code in _RETRY_LATER_CODES
                 or refusal.code.startswith("following.")
             ):

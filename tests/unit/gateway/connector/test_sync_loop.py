@@ -176,6 +176,19 @@ async def test_a_documents_binary_content_is_submitted_with_it(
     assert not any("other" in one for one in hospital.asked)
 
 
+async def test_a_suspended_enrolment_does_not_block_other_patients(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
+    hospital.put(patient())
+    hospital.put(patient() | {"id": "2"})
+    hospital.put(allergy("one"))
+    road.refuses = lambda value: "records.enrolment_suspended" if value["id"] == "2" else ""
+    async with follow() as rounds:
+        await rounds.run_cycle()
+        assert list(rounds._components.submitter.stats.errors_by_name) == ["Patient/2"]
+    assert set(road.stands) == {"Patient/1", "Condition/one"}
+
+
 async def test_one_invalid_resource_does_not_block_the_others(
     hospital: Hospital, road: KeepingRoad, follow
 ) -> None:
