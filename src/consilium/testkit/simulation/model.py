@@ -218,8 +218,8 @@ class Model:
         return set(accounts[1:])
 
     def has_merged_block(self, patient: str, reader: Person) -> bool:
-        """Return whether a merged account may block a staff member or their employer. Only gateways apply it."""
-        accounts = self.merged_with(patient, reader.institution)
+        """Return whether a merged or linked account may block a staff member or their employer at a gateway."""
+        accounts = self.other_accounts(patient, reader.institution)
         for account in accounts:
             note_read((account, reader.name))
             note_read((account, reader.institution))
@@ -235,12 +235,13 @@ class Model:
         return None if abs(deadline_ms - self.now_ms()) < CLOCK_MARGIN_MS else self.now_ms() < deadline_ms
 
     def is_dead(self, name: str) -> Answer:
-        """Return whether a person's death has taken effect. A merged account's death counts at only one hospital."""
+        """Return whether a person's death has taken effect. Another account's death counts only where it is known."""
         person = self.people[name]
-        accounts = {account for merge in self.merges for account in self.merged_with(name, merge.hospital)}
-        has_merged_death = any(self.people[account].death_attested.holds is not False for account in accounts)
+        hospitals = {"", *(merge.hospital for merge in self.merges)}
+        accounts = {account for hospital in hospitals for account in self.other_accounts(name, hospital)}
+        has_other_death = any(self.people[account].death_attested.holds is not False for account in accounts)
         has_own_death = all_of(person.death_attested.holds, negate(self.is_before(person.death_ms)))
-        return any_of((has_own_death, None if has_merged_death else False))
+        return any_of((has_own_death, None if has_other_death else False))
 
     def is_active(self, name: str) -> bool:
         """Return whether a person is known, and is certainly neither dead nor erased nor suspended."""

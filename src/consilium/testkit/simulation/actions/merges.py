@@ -26,9 +26,11 @@ async def _read_chart(world: World, reader: str, account: str) -> bytes:
 
 
 async def _read_separated(world: World, reader: str, account: str, other_account: str) -> None:
-    """Check that a chart has its own records again, and none of the other account."""
+    """Check that a chart has its own records again, and none of the other account unless a link remains."""
     chart = await _read_chart(world, reader, account)
     world.expect(DRAINED, reader, world.model.chart(account), chart, "the chart after an undo")
+    if other_account in world.model.other_accounts(account, world.person(reader).institution):
+        return
     if markers_in(chart) & {item.marker for item in world.model.chart(other_account)}:
         raise Violation(ONLY_ALLOWED, f"{account}'s chart still has records of {other_account}")
 
