@@ -94,15 +94,15 @@ class WaitingRequests:
         self._change_count = 0
 
     def status(self) -> dict[str, Any]:
-        """Return the `erasure_requests` section of `NodeApi.status`."""
+        """Return the `erasure_requests` section of `NodeApi.status`. Anyone may read it, so it names no person."""
         listed_notes = self._lost[:LISTED_MAX]
-        requests = ", ".join(f"{note.erasure} by {note.requester}" for note in listed_notes)
+        requests = ", ".join(note.erasure for note in listed_notes)
         warning = (
             f"a recovery has lost {len(self._lost)} of the waiting erasure requests ({requests}): "
-            f"ask their requesters to repeat them, or delete their files in {FOLDER}"
+            f"their files in {FOLDER} name the requesters, so ask them to repeat the requests, or delete the files"
         )
         return {
-            "lost": [{"erasure": note.erasure, "requester": note.requester} for note in listed_notes],
+            "lost": [{"erasure": note.erasure} for note in listed_notes],
             "warning": warning if listed_notes else "",
         }
 

@@ -43,6 +43,7 @@ class Node:
         requests = self.start(ledger)
         await requests.job(lambda: self.is_current, self.told.append, needs_copies=True).run_once()
         assert bool(requests.status()["warning"]) == bool(requests.status()["lost"])
+        assert not any(person.id.hex() in str(requests.status()) for person in (PAUL, PETRA))  # It is public.
         return requests.status()["lost"]
 
 
@@ -59,9 +60,7 @@ async def test_the_requester_is_told_once_and_the_status_warns_until_the_request
     if loses_folder:
         shutil.rmtree(node.data_dir)
     for _ in range(2):
-        assert await node.lost_on(node.world) == [
-            {"erasure": node.request.erasure.hex(), "requester": PAUL.id.hex()}
-        ]
+        assert await node.lost_on(node.world) == [{"erasure": node.request.erasure.hex()}]
     assert node.told == [PAUL.id]
     node.world.ok(PAUL, erasing("again", records=node.request.records))
     assert await node.lost_on(node.world) == []
