@@ -168,7 +168,7 @@ class Periodic:
     """Work that repeats `interval_s` after its last round has ended, or after the `Pause` that the round returns.
 
     A failed round is repeated after the interval, or after the delay of `backoff`. A critical job survives only an
-    error that may pass. See `runtime.periodic.periodically` for `wait_first` and `rest_factor`.
+    error that may pass, and damaged data. See `runtime.periodic.periodically` for `wait_first` and `rest_factor`.
 
     In a node, a failed round restarts a job that has no `backoff`. `prepare` runs at each start, and `clean_up` at
     each end.
@@ -194,7 +194,9 @@ class Periodic:
             return round_result
 
         def report(error: Exception) -> None:
-            if self.is_critical and not is_transient(sole_error(error)):
+            # A restart cannot repair a damaged row, so the process would exit again after each start.
+            is_damage = code_of(sole_error(error)) == "database.damaged"
+            if self.is_critical and not (is_transient(sole_error(error)) or is_damage):
                 raise error
             if progress.failing_parts is not None and self.backoff is None:
                 raise error

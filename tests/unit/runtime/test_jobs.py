@@ -49,6 +49,13 @@ async def test_a_critical_job_survives_an_outage_and_stops_the_process_after_a_b
     assert work.call_count == 2
 
 
+async def test_a_damaged_row_is_reported_by_a_critical_job_and_does_not_stop_the_process():
+    work = Work(*[Refused("database.damaged")] * 9)
+    runner = JobRunner([Periodic("sweep", 1, work, is_critical=True)])
+    await run_for(runner, 3.5)
+    assert (work.call_count, runner.status()[0].last_error) == (3, "database.damaged")
+
+
 async def test_a_service_that_ends_is_restarted_unless_it_is_critical():
     work = Work()
     await run_for(JobRunner([Service("spool", work)]), 3.5)
