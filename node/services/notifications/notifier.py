@@ -270,7 +270,12 @@ class Notifier:
                 # A confirmation code does not delay the first notification, and the person can ask for another.
                 store.finish(transaction, notification, 0 if channel.code else now_ms)
                 if outcome in (Outcome.RETRY, Outcome.REJECTED) and not channel.code:
-                    error = Refused("notifications.undelivered", f"{channel.kind}: {reason}")
+                    # No operator can repair a mailbox, so its item must not raise the alert for failed items.
+                    is_mailbox_unknown = outcome is Outcome.REJECTED and channel.kind == "email"
+                    code = (
+                        "notifications.unknown_mailbox" if is_mailbox_unknown else "notifications.undelivered"
+                    )
+                    error = Refused(code, f"{channel.kind}: {reason}")
                     store.note_failure(transaction, notification, error, now_ms)
                 else:
                     failed_items.finish(transaction, notification.item)

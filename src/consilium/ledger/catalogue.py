@@ -2368,7 +2368,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "notifications.undelivered": _entry(
             "The push service or the mail server rejected a notification, or did not accept it for two days.",
-            "Repair the cause, and run `consilium jobs retry`. If the address no longer works, discard the item.",
+            "Repair the cause, and run `consilium jobs retry`. If the device no longer works, discard the item.",
+        ),
+        "notifications.unknown_mailbox": _entry(
+            "The mail server rejected a person's address. Their next notification tries that address again.",
+            "Discard the item with `consilium jobs discard`. The person can enter a new address in the portal.",
         ),
         "notifications.wrong_code": _entry(
             "The confirmation code is wrong.",

@@ -79,6 +79,7 @@ NATURES: Final[dict[str, Nature]] = {
         jobs="timeout",
         letters="full not_here stale_request",
         notices="too_many",
+        notifications="unknown_mailbox",
         patients="too_few_parts too_often",
         quota="patient_full",
         receipt="not_certified",

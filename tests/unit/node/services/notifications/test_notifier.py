@@ -294,6 +294,15 @@ async def test_a_failing_event_or_channel_holds_up_no_other_notification(institu
     assert stored_failures(institution.database) == []
 
 
+async def test_a_closed_mailbox_is_shown_but_pages_no_operator(institution, monkeypatch):
+    institution.configure(PETRA.id, ConfirmEmail(await institution.ask_for_code()))
+    monkeypatch.setattr(mail, "send", lambda *_: mail.Attempt(mail.Outcome.REJECTED, "SMTP 550"))
+    institution.notifier.notify(PETRA.id)
+    assert await institution.run(HOUR_MS) == []
+    (item,) = stored_failures(institution.database)
+    assert (item.state, item.code, item.is_discardable) == ("delayed", "notifications.unknown_mailbox", True)
+
+
 async def test_a_guardian_is_asked_once_to_repeat_a_lost_request(institution):
     device = institution.subscribe(PAUL)
     institution.notifier.tell_of_lost_request(PAUL.id)
