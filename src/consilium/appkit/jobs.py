@@ -53,6 +53,7 @@ class JobItems:
         items_at_once: int = 1,
         timeout_s: float = ITEM_TIMEOUT_S,
         retry: Retry | Callable[[BaseException], Retry] = RETRY_SOON,
+        delay_s_max: float | None = None,
         discard: Callable[[_Item], Awaitable[object]] | None = None,
     ) -> int:
         """Handle items, store each failure, and return how many have succeeded. Raises Refused during an outage.
@@ -64,6 +65,7 @@ class JobItems:
             is_complete: Whether `items` is all the waiting work. The failures of unlisted items are then forgotten.
             retry: The least delays after a failure, or a function that chooses them for an error. After a bug or a
                 final error, the delay also doubles from five seconds to an hour.
+            delay_s_max: Limits the delay after any error. Set it for urgent work, such as a cancellation.
             discard: Gives up a failed item at an operator's request. Never offer it for a restriction.
         """
         from consilium.database.jobs import item_loop
@@ -79,5 +81,6 @@ class JobItems:
             items_at_once=items_at_once,
             timeout_s=timeout_s,
             retry=retry,
+            delay_s_max=delay_s_max,
             discard=discard,
         )

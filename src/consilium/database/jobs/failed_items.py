@@ -120,6 +120,7 @@ def record(
     error: BaseException | None,
     now_ms: int,
     retry: Retry = RETRY,
+    delay_s_max: float | None = None,
 ) -> int | None:
     """Store a failed attempt, and return the time of the next one. Without an error, the item waits for an earlier one.
 
@@ -129,6 +130,7 @@ def record(
     attempts = (row.attempts if row else 0) + (error is not None)
     is_failed = error is not None and not is_transient(error)
     delay_s = max(retry.delay_s(attempts), RETRY_FAILED.delay_s(attempts) if is_failed else 0)
+    delay_s = delay_s if delay_s_max is None else min(delay_s, delay_s_max)
     due_ms = None if error is None else now_ms + round(delay_s * 1_000)
     if transaction.admits(ITEMS, item.patient):
         message = error.words if isinstance(error, Refused) else str(error or "")

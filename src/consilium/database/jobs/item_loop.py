@@ -44,6 +44,7 @@ async def for_each(
     items_at_once: int = 1,
     timeout_s: float = ITEM_TIMEOUT_S,
     retry: Retry | Callable[[BaseException], Retry] = failed_items.RETRY,
+    delay_s_max: float | None = None,
     discard: Callable[[_Item], Awaitable[object]] | None = None,
 ) -> int:
     """Handle items, and return how many have succeeded. Store each failure, and skip that item until it is due again.
@@ -52,6 +53,7 @@ async def for_each(
         job: The name under which operators see the failures. Use the job's name, with a suffix if it has several lists.
         is_complete: Whether `items` is all the waiting work. The failures of unlisted items are then forgotten.
         retry: The least delays after a failure, or a function that chooses them for an error.
+        delay_s_max: Limits the delay after any error, for work that must continue soon after a repair.
         discard: Gives up a failed item at an operator's request. Without it, no item can be discarded.
 
     Raises:
@@ -64,7 +66,7 @@ async def for_each(
                 failed_items.finish(transaction, job_item)
             else:
                 delays = retry if isinstance(retry, Retry) else retry(error)
-                failed_items.record(transaction, job_item, error, clock_ms(), delays)
+                failed_items.record(transaction, job_item, error, clock_ms(), delays, delay_s_max)
 
     async def attempt_item(job_item: JobItem, item: _Item) -> BaseException | None:
         async def work() -> None:

@@ -24,6 +24,7 @@ from consilium.gateway.smart.session_keys import SHIFT_MS
 from consilium.gateway.smart.store import GRANTS_MAX, Grant, lookup
 from consilium.ledger.errors import Refused
 
+REVOCATION_RETRY_S_MAX: Final = 10.0
 SCREENS_PER_PERSON_MAX: Final = SESSIONS_PER_PRACTITIONER_MAX - 2
 """The maximum number of browser session keys per practitioner.
 
@@ -109,6 +110,7 @@ class BrowserSessions:
             lambda browser_key: self._revoke([browser_key]),
             identify=lambda browser_key: ItemId(browser_key.key, None),
             clock_ms=lambda: self._institution.clock_ms,
+            delay_s_max=REVOCATION_RETRY_S_MAX,
         )
 
     async def _revoke(self, browser_keys: Collection[Screen]) -> None:

@@ -135,6 +135,21 @@ async def test_a_second_gateway_waits_for_the_first_and_continues_after_its_cras
     assert (work.finished.count(ADA), BEN in work.finished, work.failures()) == (1, True, [])
 
 
+@pytest.mark.parametrize(
+    "name", ["prescription.decisions", "prescription.decisions.notices", "devices.gateway.alerts"]
+)
+async def test_urgent_work_continues_soon_after_a_long_suspension(work, name):
+    work.prepare(name)
+    run, work.obstacle = work.gateway(name), AsyncMock(side_effect=Refused("identity.suspended"))
+    for _ in range(6):
+        work.session.clock_ms += DAY_MS
+        await run()
+    work.obstacle = None
+    work.session.clock_ms += 10_000
+    await run()
+    assert (work.finished.count(ADA), work.failures()) == (1, [])
+
+
 async def test_failed_restrictions_do_not_fill_the_page(work, monkeypatch):
     work.prepare("prescription.decisions")
     monkeypatch.setattr(decision_effects, "BATCH_ITEMS", 1)

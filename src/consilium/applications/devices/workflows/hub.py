@@ -50,6 +50,7 @@ SILENCE_MINUTES: Final = 5
 """The interval between checks for silent devices."""
 SINGLE_CHECKS_MAX: Final = 100_000
 ALERTS_AT_ONCE: Final = 256
+ALERT_RETRY_S_MAX: Final = 10.0
 ERASURE_CHECK_TIMEOUT_S: Final = 5.0
 CLOCK_MS_MAX: Final = 5 * MINUTE_MS
 """How far the gateway's clock may lag behind the network's."""
@@ -237,7 +238,11 @@ class Gateway:
             await all_of(map(submit, due_alerts))
         else:
             await job_items.part("alerts").for_each(
-                due_alerts, submit, lambda alert: ItemId(alert.id, alert.person), items_at_once=ALERTS_AT_ONCE
+                due_alerts,
+                submit,
+                lambda alert: ItemId(alert.id, alert.person),
+                items_at_once=ALERTS_AT_ONCE,
+                delay_s_max=ALERT_RETRY_S_MAX,
             )
         return sum(outcomes)
 

@@ -73,13 +73,19 @@ async def run(context: JobContext) -> None:
         limit = await job_items.part("notices").page_size(BATCH_ITEMS)
         notices = await store.run(partial(members.received, kinds=tuple(NOTICE_EFFECTS), limit=limit))
         await job_items.part("notices").for_each(
-            notices, partial(_take_notice, context), _notice_id, is_complete=len(notices) < limit
+            notices,
+            partial(_take_notice, context),
+            _notice_id,
+            is_complete=len(notices) < limit,
+            delay_s_max=RETRY_MS / 1_000,
         )
     except Refused as refusal:  # A notice may need a custodian that is down, but a restriction does not.
         outage = refusal
     limit = await job_items.page_size(BATCH_ITEMS)
     due = await store.run(partial(restrictions.due, now_ms=context.session.clock_ms, limit=limit))
-    await job_items.for_each(due, apply, _restriction_id, is_complete=len(due) < limit)
+    await job_items.for_each(
+        due, apply, _restriction_id, is_complete=len(due) < limit, delay_s_max=RETRY_MS / 1_000
+    )
     if outage is not None:
         raise outage
 
