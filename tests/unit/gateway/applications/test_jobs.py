@@ -12,8 +12,11 @@ import pytest
 
 from consilium.appkit import ItemId, JobItems, Retry, plugins
 from consilium.applications.claims.workflows import sync
+from consilium.applications.devices.database import days, schema
+from consilium.applications.devices.workflows import recording
 from consilium.applications.messages.routes import notifier
 from consilium.applications.prescription.routes import decision_effects
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.database.jobs import failed_items
 from consilium.gateway.applications.wiring import ApplicationRoutes
 from consilium.gateway.oversight.routes import with_built_in
@@ -148,6 +151,27 @@ async def test_urgent_work_continues_soon_after_a_long_suspension(work, name):
     work.session.clock_ms += 10_000
     await run()
     assert (work.finished.count(ADA), work.failures()) == (1, [])
+
+
+async def test_an_operator_can_give_up_a_daily_record_that_is_always_rejected(work, monkeypatch):
+    read_due_days = recording._due_days
+    work.prepare("devices.gateway.days")
+    monkeypatch.setattr(recording, "_due_days", read_due_days)
+    work.database.prepare(schema.SCHEMA)
+    with work.database.write() as transaction:
+        day = days.Day(work.database.patient_ref(ADA), 1, GENERAL)
+        transaction.insert_new(schema.DAYS, days.day_row(transaction, day, due_ms=1))
+    run, work.obstacle = (
+        work.gateway("devices.gateway.days"),
+        AsyncMock(side_effect=Refused("erasure.erased")),
+    )
+    await run()
+    (item,) = work.failures()
+    with work.database.write() as transaction:
+        failed_items.request_discard(transaction, item.id)
+    for _ in range(2):
+        await run()
+    assert (work.failures(), work.obstacle.await_count) == ([], 1)
 
 
 async def test_failed_restrictions_do_not_fill_the_page(work, monkeypatch):

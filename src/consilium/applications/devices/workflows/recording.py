@@ -125,6 +125,8 @@ async def record_in_job(
             retry=lambda error: Retry(
                 first_s=RETRY_DELAY_MS / 1_000 if isinstance(error, RefusedByLedger) else 1
             ),
+            # The ledger may reject a day for ever. Its readings stay, and a later one makes the day due again.
+            discard=lambda day: database.change(partial(_update_day, day=day, due_ms=None)),
         )
 
 
