@@ -87,7 +87,13 @@ async def open_other_accounts(
 async def with_other_accounts(
     charts: Charts, gate: Gate, requester: FhirRequester, chart: OpenChart
 ) -> list[OpenChart]:
-    """Return a chart, followed by the charts of the person's other accounts that the requester may read."""
+    """Return a chart, followed by the charts of the person's other accounts that the requester may read.
+
+    Raises Refused `gateway.denied` if another account blocks the requester. The gate checks only the resources in a
+    response, so a count or an empty result would otherwise tell the requester what the chart contains.
+    """
+    if await gate.is_blocked_elsewhere(requester, chart.patient):
+        raise Refused("gateway.denied")
     opened_charts = [chart]
 
     async def open_account(reader: FhirRequester, account: bytes) -> None:

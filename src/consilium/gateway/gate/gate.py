@@ -261,13 +261,22 @@ class Gate:
 
     async def merged_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
         """Return the requester's limit for an account if another account's block withholds some of its records."""
+        limit = await self._joined_limit(requester, account)
+        return limit if limit is not None and (limit.merged_block or limit.institution_block) else None
+
+    async def is_blocked_elsewhere(self, requester: FhirRequester, account: bytes) -> bool:
+        """Return whether another account's block denies the requester a whole chart, which the ledger still opens."""
+        limit = await self._joined_limit(requester, account)
+        return limit is not None and limit.code == "gateway.denied"
+
+    async def _joined_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
+        """Return the requester's limit for an account that has a merge or a link."""
         if self._ledger is None or is_foreign(account):
             return None
         graph = await self._ledger.people.stored_graph([account])
         if not graph.links and not graph.merged:
             return None
-        limit = (await self._limits(requester, [account], may_be_unknown=True)).get(account)
-        return limit if limit is not None and (limit.merged_block or limit.institution_block) else None
+        return (await self._limits(requester, [account], may_be_unknown=True)).get(account)
 
     def forget_limits(self, accounts: Collection[bytes]) -> None:
         """Look up these accounts' limits again on the next request, because a merge has changed them."""

@@ -217,11 +217,18 @@ class _Searcher:
                 _searcher_of(requester, query),
             )
             joined_accounts = await having_other_accounts(request.app[GATE], requester, charts)
+            # A search in several charts leaves out a blocked one, and a search in only that one is refused.
+            blocked_accounts = {
+                account
+                for account in joined_accounts
+                if len(charts) > 1 and await request.app[GATE].is_blocked_elsewhere(requester, account)
+            }
             charts_per_person = [
                 await with_other_accounts(chart_source, request.app[GATE], searcher, chart)
                 if chart.patient in joined_accounts
                 else [chart]
                 for chart in charts
+                if chart.patient not in blocked_accounts
             ]
             charts = [await as_one_chart(person_charts) for person_charts in charts_per_person]
         is_readable = partial(may_read, requester)

@@ -84,6 +84,8 @@ def routes(
             if shared_charts is not None:
                 await opened_anywhere(shared_charts, replace(requester, patient=account), lambda chart: True)
         open_charts = {chart.patient: chart for chart in reversed(charts.opened(requester))}
+        if len(accounts) > 1 and await request.app[GATE].is_blocked_elsewhere(requester, patient):
+            open_charts = {}
         displayed_charts = [open_charts[account] for account in accounts if account in open_charts]
         if (senders := request.app.get(SENDERS)) is not None:
             displayed_charts = [
@@ -127,12 +129,16 @@ def routes(
             if chart_read
             else await scope_of(session, requester.purpose, patient, wait=False)
         )
+        gate = request.app[GATE]
+        if is_blocked := await gate.is_blocked_elsewhere(requester, patient):
+            request_facts.report_refusal([patient])
+            chart_read, scope = None, replace(scope, permitted=frozenset())
         is_limited = not requester.access.may_read_everything
         if chart_read is not None and is_limited:
             chart_read = await _within_roles(chart_read, requester)
         is_closed = chart_read is None
-        chart_read = await _with_filed(request, requester, patient, chart_read)
-        gate = request.app[GATE]
+        if not is_blocked:
+            chart_read = await _with_filed(request, requester, patient, chart_read)
         other_reads = [] if chart_read is None else await open_others(request, reader, patient)
         own_chart = chart_read.chart if chart_read else OpenChart(patient, [], 0)
         # The portal still offers a linked account that lacks a consent, so that staff can ask for one.

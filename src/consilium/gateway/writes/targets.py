@@ -303,6 +303,7 @@ class TargetFinder:
             open_charts = [
                 await as_one_chart(await with_other_accounts(charts, self._gate, requester, chart))
                 for chart in open_charts
+                if not await self._gate.is_blocked_elsewhere(requester, chart.patient)
             ]
         hits_by_key = {
             (entry.patient, entry.id): entry

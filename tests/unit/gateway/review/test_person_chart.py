@@ -12,7 +12,7 @@ from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.bulk.wards.list_charts import open_readable_charts
 from consilium.gateway.staff.reasons import AccessReasons
 from tests.unit.gateway.review import test_merge_routes
-from tests.unit.gateway.writes.desk import pulse
+from tests.unit.gateway.writes.desk import person, pulse
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -184,3 +184,33 @@ async def test_an_export_has_each_record_once_and_only_in_its_own_account(clinic
         for chart in batch
     }
     assert ids_by_account == {clinic.kept: [], clinic.retired: [record_id]}
+
+
+@pytest.mark.parametrize("relation", ["merged", "linked"])
+async def test_a_clinician_who_is_blocked_in_the_other_account_cannot_probe_the_chart(clinic, relation):
+    desk, patient = clinic.desk, clinic.kept
+    await record_pulse(clinic, patient)
+    await clinic.write(patient, "Condition", test_merge_routes.HIV)
+    await join(clinic, relation)
+    desk.writes.charts.close_all()
+    await clinic.chart_text(patient)  # The gateway finds the link.
+    await clinic.block(clinic.retired, await clinic.log_in_as_lee())
+    paths = [
+        f"Observation?patient={patient}&code=8867-4&_summary=count",
+        f"Observation?patient={patient}&code=0000-0",
+        f"Patient/{patient}/$everything?_type=Procedure",
+        f"DocumentReference/$docref?patient={patient}&type=http://loinc.org|18842-5",
+    ]
+    statuses = [(await desk.endpoint.ask("GET", path))[0].status for path in paths]
+    portal_chart = await clinic.staff(f"charts/{patient}", {"automated": False})
+    assert (statuses, portal_chart["sensitive"], portal_chart["mark"]) == ([403] * len(paths), [], "")
+    assert (await clinic.staff(f"charts/{patient}"))["mark"] == ""
+    await desk.put(person("other", "300"))
+    await desk.record()
+    other_patient = await desk.chart_id("Patient", "other")
+    page = await desk.endpoint.get(f"Observation?patient={patient},{other_patient}&_summary=count")
+    assert page["total"] == 0
+    headers = {"Content-Type": "application/fhir+json", "If-None-Exist": f"patient={patient}&code=8867-4"}
+    body = json.dumps(pulse(f"Patient/{patient}", 70)).encode()
+    response, _ = await desk.endpoint.ask("POST", "Observation", headers, body)
+    assert response.status == 201
