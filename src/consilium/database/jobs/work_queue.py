@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
 
 import msgspec
 import sqlalchemy as sa
@@ -182,7 +182,8 @@ class WorkQueue(Generic[_Item]):
             for offset in range(0, ROWS_PER_POLL_MAX, ROWS_PER_QUERY):
                 rows = transaction.execute(self._select_due, {"now_ms": now_ms, "skipped": offset}).all()
                 for row in rows:
-                    due_ms, key = row[0], tuple(row[1:])
+                    due_ms: int = row[0]
+                    key: _Key = tuple(row[1:])
                     oldest_ms = due_ms if oldest_ms is None else oldest_ms
                     if len(keys) >= free_count:
                         return oldest_ms, keys
@@ -222,8 +223,8 @@ class WorkQueue(Generic[_Item]):
         item_key = self.database.lookup("jobs.row", payload)
         return JobItem(self.name, item_key, patient, payload, None, self.is_discardable)
 
-    async def _work_on(self, claim: _Claim[Any]) -> None:
-        error = claim.error or await attempt(self.handle(claim.value), self.timeout_s)
+    async def _work_on(self, claim: _Claim[_Item]) -> None:
+        error = claim.error or await attempt(self.handle(cast(_Item, claim.value)), self.timeout_s)
         if error is not None:
             self._progress.note_item_failure(error)
         else:
