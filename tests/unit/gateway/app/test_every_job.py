@@ -23,7 +23,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import JobRunner, Periodic, code_of
 from tests.support.jobs import failed_codes
 from tests.unit.gateway.app.job_cases import CASES
-from tests.unit.gateway.smart.test_directory import with_directory
+from tests.unit.gateway.smart.directory_fixtures import with_directory
 
 pytestmark = pytest.mark.integration
 

@@ -14,7 +14,7 @@ from consilium.runtime.jobs import JobProgress, JobRunner
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import empty_network
 from tests.unit.gateway.care_plans.clinic import ADA, GUARDIAN, clinic as clinic
-from tests.unit.node.custody.local_reads.test_service import Clinic
+from tests.unit.node.custody.local_reads.clinic_fixtures import Clinic
 
 
 @pytest.fixture

@@ -11,12 +11,10 @@ from consilium.client.operations.network.history import records_of
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.bulk.wards.list_charts import open_readable_charts
 from consilium.gateway.staff.reasons import AccessReasons
-from tests.unit.gateway.review import test_merge_routes
+from tests.unit.gateway.review.merge_fixtures import HIV, clinic as clinic
 from tests.unit.gateway.writes.desk import person, pulse
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
-
-clinic = test_merge_routes.clinic
 
 
 async def record_pulse(clinic, account, beats=61):
@@ -129,7 +127,7 @@ async def test_one_stated_reason_serves_the_whole_person(clinic):
 @pytest.mark.parametrize("is_strict", [False, True])
 async def test_a_forbidden_id_in_a_readable_chart_looks_unknown(clinic, is_strict):
     desk, pulse_id = clinic.desk, await record_pulse(clinic, clinic.kept)
-    await clinic.write(clinic.kept, "Condition", test_merge_routes.HIV)
+    await clinic.write(clinic.kept, "Condition", HIV)
     (condition,) = await desk.search(f"Condition?patient={clinic.kept}")
     await join(clinic, "linked")
     desk.writes.charts.close_all()
@@ -190,7 +188,7 @@ async def test_an_export_has_each_record_once_and_only_in_its_own_account(clinic
 async def test_a_clinician_who_is_blocked_in_the_other_account_cannot_probe_the_chart(clinic, relation):
     desk, patient = clinic.desk, clinic.kept
     await record_pulse(clinic, patient)
-    await clinic.write(patient, "Condition", test_merge_routes.HIV)
+    await clinic.write(patient, "Condition", HIV)
     await join(clinic, relation)
     desk.writes.charts.close_all()
     await clinic.chart_text(patient)  # The gateway finds the link.
