@@ -15,10 +15,11 @@ from typing import Final, NamedTuple
 from consilium.client.linking.blocks import Extent, blocked_extent
 from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc.results import EventAt
+from consilium.contracts.access import emergency
 from consilium.contracts.access.consent import EVERYBODY
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
-from consilium.contracts.access.personal_denials import blocked_compartments
+from consilium.contracts.access.personal_denials import NO_CHART, OVERRIDING_BASES, blocked_compartments
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.compartments import is_general
 from consilium.contracts.kernel.operation import ID_BYTES
@@ -79,9 +80,22 @@ class Visitor(NamedTuple):
     graph_of: Callable[[bytes], AccountGraph] | None = None
     """Returns the merges and links that the node's institution knows around an account."""
 
+    def has_emergency(self, state: StateReader, patient: bytes) -> bool:
+        """Return whether the ledger gives the caller emergency access to a patient's records now."""
+        if not any(emergency.glasses_between(state, patient, self.caller)):
+            return False
+        facts = gather(state, self.caller, patient, self.time_ms)
+        question = Question(facts, NO_CHART, False, emergency.EMERGENCY_PURPOSE, self.time_ms)
+        return decide(question).basis in OVERRIDING_BASES
+
     def other_block(self, state: StateReader, patient: bytes, purpose: str) -> Extent:
-        """Return what the patient's other accounts deny to the caller, their team or their member."""
-        if self.graph_of is None or not (graph := self.graph_of(patient)).other_accounts(patient):
+        """Return what the patient's other accounts deny to the caller, their team or their member.
+
+        An emergency overrides those blocks, so it does not depend on the database that knows the accounts.
+        """
+        if self.graph_of is None or self.has_emergency(state, patient):
+            return Extent.NONE
+        if not (graph := self.graph_of(patient)).other_accounts(patient):
             return Extent.NONE
         return max(
             blocked_extent(party, graph, self.caller, purpose, patient, self.time_ms, state)
@@ -177,7 +191,9 @@ class VisibleEvents:
 
     def _select(self, visitor: Visitor, page: Sequence[EventAt]) -> list[EventAt]:
         state = self._state()
-        if visitor.graph_of is not None:
+        if self._subject is not None and visitor.has_emergency(state, self._subject):
+            visitor = visitor._replace(graph_of=None)  # Her events can also name her representative.
+        elif visitor.graph_of is not None:
             visitor = visitor._replace(graph_of=cache(visitor.graph_of))
         parties = visitor.parties(state)
         readable = visitor.compartments(state, self._subject) if self._subject else set()

@@ -1,7 +1,7 @@
 """North's portal listener shows South and its doctor Dora only what concerns South. West writes a sensitive record."""
 
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -164,6 +164,29 @@ async def test_a_visiting_clinician_can_prepare_and_use_an_emergency(listener):
         assert await listener.allows(DORA, "state.get", key=key.hex())
     listener.world.ok(DORA, care.declaring(listener.world))
     assert len(await listener.events(DORA, PETRA, kinds=["records.anchored"])) == 2
+
+
+async def test_an_emergency_does_not_need_the_database(listener):
+    world, graph_of = listener.world, Mock(side_effect=Refused("database.unreachable"))
+    listener.methods = portal_methods(
+        NodeClock(lambda: world.time_ms), Host(NORTH.id, lambda: world.state, graph_of)
+    )
+    care.with_licence(world)
+    world.ok(PETRA, kit.granting("south", SOUTH, compartments=[GENERAL]))
+    for key in (keys.PREFERENCES + PETRA.id, keys.GLASSES_OF + PETRA.id + DORA.id):
+        assert await listener.allows(DORA, "state.get", key=key.hex())
+    with pytest.raises(Refused, match=r"database\.unreachable"):
+        await listener.events(DORA, PETRA)
+    world.ok(DORA, care.declaring(world))
+    graph_of.reset_mock()
+    assert [event.kind for event in await listener.events(DORA, PETRA)].count("records.anchored") == 2
+    assert await listener.allows(DORA, "state.get", key=records.PATIENTS.key(PETRA.id).hex())
+    graph_of.assert_not_called()
+    with pytest.raises(Refused, match=r"database\.unreachable"):
+        await listener.events(SOUTH, PETRA)
+    world.time_ms += 2 * kit.DAY_MS
+    with pytest.raises(Refused, match=r"database\.unreachable"):
+        await listener.events(DORA, PETRA)
 
 
 async def test_the_employers_roles_apply_to_a_visitor(listener):
