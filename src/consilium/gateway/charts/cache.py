@@ -58,7 +58,7 @@ class _CachedChart:
     has_news: bool = False
     """Whether an event has announced changes since the chart was read."""
     is_listed: bool = True
-    """Whether `opened` returns the chart. It does not if only a subscription's reason has opened the chart."""
+    """Whether `opened` returns the chart. It does not if only a subscription or a hidden id has opened the chart."""
     resource_ids: Sequence[str] = ()
     """The chart's keys in the cache's index of resources."""
 
@@ -148,7 +148,7 @@ class OpenCharts:
         cached_chart = self._get_cached(key)
         if cached_chart is not None:
             self._polls.count_request(key)
-            cached_chart.is_listed |= not requester.subscription_reason
+            cached_chart.is_listed |= _lists_charts(requester)
             is_shown_early = requester.accepts_incomplete and cached_chart.read.chart.is_loading
             needs_update = cached_chart.has_news if is_shown_early else cached_chart.is_behind
             if cached_chart.read.serves(requester) and not (needs_update and self.is_receiving_events):
@@ -200,10 +200,20 @@ class OpenCharts:
             )
             task.add_done_callback(lambda _: self._finish_opening(key))
         try:
-            return _logged(await wait_shared(task))
+            read_chart = await wait_shared(task)
         except Refused as refusal:
             request_facts.report_access(refused=[patient] if refusal.code == "gateway.denied" else ())
             raise
+        await self.keep(requester, patient)  # Another request may have started the shared read.
+        return _logged(read_chart)
+
+    async def keep(self, requester: FhirRequester, patient: bytes) -> OpenChart | None:
+        """Make a cached chart one of the requester's open charts and return it, or return None if there is none."""
+        cached_chart = self._charts_by_key.get((requester.cache_key, patient))
+        if cached_chart is None or not _lists_charts(requester):
+            return None
+        cached_chart.is_listed = True
+        return cached_chart.read.chart
 
     async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts, each with its own logged access decision. Denied patients are omitted."""
@@ -238,7 +248,7 @@ class OpenCharts:
         patient = self._patients_by_resource.get(requester_key, {}).get(resource_id)
         if patient is None or not covers_patient(requester, patient):
             return None
-        if (cached_chart := self._get_cached((requester_key, patient))) is None:
+        if (cached_chart := self._get_cached((requester_key, patient))) is None or not cached_chart.is_listed:
             return None
         chart = scoped_view(cached_chart.read.chart, requester.scopes)
         return chart if chart.holds(resource_type, resource_id) else None
@@ -277,9 +287,7 @@ class OpenCharts:
                 ):
                     has_news = key in self._outdated_keys
                     is_behind = read_chart.is_behind or has_news
-                    is_listed = not requester.subscription_reason or bool(
-                        cached_chart and cached_chart.is_listed
-                    )
+                    is_listed = _lists_charts(requester) or bool(cached_chart and cached_chart.is_listed)
                     self._store(
                         key,
                         _CachedChart(
@@ -488,6 +496,10 @@ class OpenCharts:
     def _evict(self, key: _Key) -> None:
         self._remove(key)
         self._polls.forget(key)
+
+
+def _lists_charts(requester: FhirRequester) -> bool:
+    return not (requester.subscription_reason or requester.is_locating)
 
 
 def _widened(requester: FhirRequester, cached_chart: ReadChart) -> FhirRequester:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
@@ -138,3 +138,13 @@ class Charts(Protocol):
     def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return the requester's cached charts, most recently used first, without contacting the network."""
         ...
+
+
+@runtime_checkable
+class _KeepsCharts(Protocol):
+    async def keep(self, requester: FhirRequester, patient: bytes) -> OpenChart | None: ...
+
+
+async def keep_open(charts: Charts, requester: FhirRequester, patient: bytes) -> OpenChart | None:
+    """Make a chart that was opened `for_locating` one of the requester's open charts, and return it if it is cached."""
+    return await charts.keep(requester, patient) if isinstance(charts, _KeepsCharts) else None

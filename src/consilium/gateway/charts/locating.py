@@ -13,7 +13,7 @@ from typing import Final
 
 from consilium.client.session import Session
 from consilium.contracts.records.records import COMPARTMENTS, RECORDS
-from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.chart import Charts, OpenChart, keep_open
 from consilium.gateway.charts.file_entries import DOCUMENT_PREFIX
 from consilium.gateway.charts.merged import without_blocked
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
@@ -57,7 +57,9 @@ async def open_by_resource_ids(
             if await gate.hidden_patients(requester, [patient]):
                 request_facts.report_refusal([patient])
                 continue
-            chart = await without_blocked(gate, requester, await charts.open(requester, patient))
+            chart = await without_blocked(
+                gate, requester, await charts.open(requester.for_locating(), patient)
+            )
         except Refused as refusal:
             # Asking for a reason would confirm that a forbidden record exists.
             is_forbidden = refusal.code == "gateway.denied" or (
@@ -71,6 +73,7 @@ async def open_by_resource_ids(
         if _has_any(chart, record_ids) or (
             chart.is_incomplete and await _may_read_any(gate, requester, patient, record_ids)
         ):
+            await keep_open(charts, requester, patient)
             opened_charts.append(chart)
     return opened_charts
 

@@ -25,6 +25,8 @@ NOT_OPENED: Final = frozenset(
 """The errors after which a result names an account instead of including its records."""
 _SHOWN_UNDER: Final = "shownUnder"
 """The part of the origin extension that names the account under which another account's record was served."""
+_UNCHANGED_TYPES: Final = frozenset({"Binary", "Linkage", "Patient", "Person"})
+"""A Linkage or a Person relates the accounts to each other, so it would otherwise link an account with itself."""
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 
@@ -163,7 +165,7 @@ def _entries_under(chart: OpenChart, patient: bytes) -> list[Entry]:
 
 def shown_under(entry: Entry, patient: bytes | None) -> Entry:
     """Make another account's resource refer to `patient`. The gate still checks it against its own account."""
-    if patient is None or entry.patient in (patient, b"") or entry.type in ("Patient", "Binary"):
+    if patient is None or entry.patient in (patient, b"") or entry.type in _UNCHANGED_TYPES:
         return entry
     old_reference, new_reference = (
         f'"Patient/{account.hex()}"'.encode() for account in (entry.patient, patient)

@@ -17,7 +17,7 @@ import structlog
 from consilium.database import Database
 from consilium.database.leases import new_holder
 from consilium.gateway.charts.cache import OpenCharts
-from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.chart import Charts, OpenChart, keep_open
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.shared import rows
 from consilium.gateway.shared.schema import OPEN_CHARTS, SCHEMA
@@ -67,6 +67,12 @@ class SharedCharts:
         await self.record(requester, charts)
         return charts
 
+    async def keep(self, requester: FhirRequester, patient: bytes) -> OpenChart | None:
+        """Apply `keep_open` to the cache, and record in the database that this gateway has the chart open."""
+        if (chart := await keep_open(self._cache, requester, patient)) is not None:
+            await self.record(requester, [chart])
+        return chart
+
     def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return the requester's charts at this gateway."""
         return self._cache.opened(requester)
@@ -115,7 +121,7 @@ class SharedCharts:
             for chart in charts
             if self._handled_until_ms.get((requester_key, chart.patient), 0) < chart.until_ms
         }
-        if not expiry_by_patient:
+        if not expiry_by_patient or requester.is_locating:
             return
         with contextlib.suppress(TimeoutError):
             try:

@@ -104,6 +104,8 @@ class FhirRequester:
         permitted_only: Whether opening a chart requests nothing that the ledger would refuse.
         stated_reason: The request's `Access-Reason` header, not yet decoded.
         subscription_reason: In strict mode, the reason of the subscription for which the chart is read.
+        is_locating: Whether the caller opens a chart only to look for an id. The chart then does not become one of the
+            requester's open charts, which would show whose record a forbidden id names, until the caller keeps it.
         other_accounts: The launch patient's merged and linked accounts, which a clinician's token also covers.
     """
 
@@ -129,6 +131,11 @@ class FhirRequester:
     stated_reason: str = field(default="", repr=False)
     subscription_reason: str = field(default="", repr=False)
     other_accounts: frozenset[bytes] = frozenset()
+    is_locating: bool = False
+
+    def for_locating(self) -> FhirRequester:
+        """Return this requester for a chart that may not show them the id that they have asked for."""
+        return replace(self, is_locating=True)
 
     def for_excerpt(self, *resource_types: str) -> FhirRequester:
         """Return this requester for a row of a list, which needs only these types and the Patient."""

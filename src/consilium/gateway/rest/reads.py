@@ -23,7 +23,7 @@ from consilium.client.documents.listings import facts_of
 from consilium.contracts.records.records import RECORDS
 from consilium.formats import strict
 from consilium.formats.fhir import definitions
-from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.chart import Charts, Entry, OpenChart, keep_open
 from consilium.gateway.charts.links import link_warnings
 from consilium.gateway.charts.locating import is_forbidden_id, not_found_error, open_by_resource_ids
 from consilium.gateway.charts.merged import (
@@ -37,6 +37,7 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.token_limits import (
     may_read,
     require_any_read_scope,
@@ -209,13 +210,15 @@ class _Reader:
         patient = (
             None if senders is None else await senders.writes.patient_of(requester, "Binary", record_hex)
         )
-        written_charts = (
-            [] if patient is None else await charts_of(request, self._charts).open_many(requester, [patient])
+        written_charts = await self._written_charts(
+            request, requester, patient, partial(_has_original, record_hex)
         )
         for chart in written_charts or await self._candidate_charts(request, requester, "Binary", record_hex):
             if versions := chart.versions("Binary", binary_id):
                 request_facts.report(patients=[chart.patient])
                 require_scope(requester, "r", "Binary")
+                if documents.metadata_id(versions[0]):
+                    await _require_visible(request, versions[0])
                 documents.require_current(versions[0], chart)
                 return await _binary_response(request, requester, versions[0])
             for entry in _all_versions(chart):
@@ -254,12 +257,24 @@ class _Reader:
             patient = await senders.writes.patient_of(
                 requester, PROVENANCE, provenance_id.removeprefix(PREFIX)
             )
-        for chart in (
-            await charts_of(request, self._charts).open_many(requester, [patient]) if patient else ()
-        ):
-            if versions := provenances.versions(chart, provenance_id):
-                return versions
+        for chart in await self._written_charts(request, requester, patient, has_record):
+            return provenances.versions(chart, provenance_id)
         raise not_found_error(PROVENANCE, provenance_id)
+
+    async def _written_charts(
+        self,
+        request: web.Request,
+        requester: FhirRequester,
+        patient: bytes | None,
+        has_resource: Callable[[OpenChart], bool],
+    ) -> list[OpenChart]:
+        """Open the chart for which the queue has accepted a resource, if it shows the requester that resource."""
+        charts = charts_of(request, self._charts)
+        for chart in await charts.open_many(requester.for_locating(), [patient]) if patient else ():
+            if has_resource(chart):
+                await keep_open(charts, requester, chart.patient)
+                return [chart]
+        return []
 
     async def _versions(self, request: web.Request, requester: FhirRequester) -> list[Entry]:
         """Return all readable versions of the requested resource, newest first. There is at least one."""
@@ -318,11 +333,7 @@ class _Reader:
         def has_resource(chart: OpenChart) -> bool:
             return bool(chart.versions(resource_type, resource_id))
 
-        def has_original(chart: OpenChart) -> bool:
-            return has_resource(chart) or any(
-                entry.record.hex() == resource_id for entry in _all_versions(chart)
-            )
-
+        has_original = partial(_has_original, resource_id)
         return await self._charts_with(
             request, requester, resource_id, has_original if resource_type == "Binary" else has_resource
         )
@@ -423,8 +434,26 @@ def _all_versions(chart: OpenChart) -> list[Entry]:
     return [*chart, *(older_version for versions in chart.older.values() for older_version in versions)]
 
 
+def _has_original(record_hex: str, chart: OpenChart) -> bool:
+    return bool(chart.versions("Binary", record_hex)) or any(
+        entry.record.hex() == record_hex for entry in _all_versions(chart)
+    )
+
+
+async def _require_visible(request: web.Request, entry: Entry) -> None:
+    """Ask the gate before an error that confirms a resource, because the gate does not check errors."""
+    if await request.app[GATE].withheld(
+        request[ADMITTED], [Disclosure(entry.type, entry.patient, entry.record)]
+    ):
+        request_facts.report_refusal([entry.patient])
+        if entry.type == "Patient":
+            raise Refused("gateway.denied")
+        raise not_found_error(entry.type, request.match_info["id"])
+
+
 async def _resource_response(request: web.Request, entry: Entry) -> web.StreamResponse:
     if entry.deleted:
+        await _require_visible(request, entry)
         raise Refused("gateway.deleted", f"the resource was deleted in version {entry.version}")
     declare_entry(entry)  # A 304 response also reveals the version.
     headers: dict[str, str] = {hdrs.ETAG: history.etag(entry)}

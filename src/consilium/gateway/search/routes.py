@@ -210,8 +210,11 @@ class _Searcher:
             senders.writes if senders else None,
             finder,
         )
+        needs_only_patients = query.type == "Patient" and _needs_one_type(query)
+        if self._has_records and needs_only_patients:
+            charts = await _unblocked_charts(request.app[GATE], requester, charts)
         charts_per_person = [[chart] for chart in charts]
-        if self._has_records and not (query.type == "Patient" and _needs_one_type(query)):
+        if self._has_records and not needs_only_patients:
             chart_source, searcher = (
                 senders.writes if senders else self._charts,
                 _searcher_of(requester, query),
@@ -341,6 +344,18 @@ class _Searcher:
         ):
             raise Refused("search.no_patient")
         return SearchScope(charts, () if finder_scope is None else finder_scope.warnings)
+
+
+async def _unblocked_charts(
+    gate: Gate, requester: FhirRequester, charts: Sequence[OpenChart]
+) -> list[OpenChart]:
+    """Leave out the charts that another account's block denies. A search in only such a chart is refused."""
+    allowed_charts = [
+        chart for chart in charts if not await gate.is_blocked_elsewhere(requester, chart.patient)
+    ]
+    if len(charts) == 1 and not allowed_charts:
+        raise Refused("gateway.denied")
+    return allowed_charts
 
 
 def _needs_one_type(query: Query) -> bool:

@@ -15,7 +15,7 @@ from typing import Final, cast
 import msgspec
 
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
-from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.chart import Charts, Entry, OpenChart, keep_open
 from consilium.gateway.charts.locating import not_found_error
 from consilium.gateway.charts.merged import without_blocked
 from consilium.gateway.charts.scoped_views import scoped
@@ -123,6 +123,12 @@ class PendingWrites:
                 if patient not in charts_by_patient:
                     request_facts.report_chart(patient, has_general_records=False)
         return charts
+
+    async def keep(self, requester: FhirRequester, patient: bytes) -> OpenChart | None:
+        """Apply `keep_open` to the cache, unless another account's block hides the whole chart."""
+        if self._gate is not None and await self._gate.is_blocked_elsewhere(requester, patient):
+            return None
+        return await keep_open(self.charts, requester, patient)
 
     def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return the requester's cached charts without their pending writes, which `with_writes` adds."""
@@ -241,13 +247,15 @@ class PendingWrites:
         if patient is None:
             return []
         try:
-            chart = await self.open(requester, patient)
+            chart = await self.open(requester.for_locating(), patient)
         except Refused as refusal:
             if refusal.code != "gateway.denied" or resource_type == "Patient" or requester.patient == patient:
                 raise
             raise not_found_error(resource_type, resource_id) from None
         request_facts.report(patients=[patient])
-        return await self._versions_in(requester, chart, resource_type, resource_id)
+        if versions := await self._versions_in(requester, chart, resource_type, resource_id):
+            await self.keep(requester, patient)
+        return versions
 
     async def recorded_newest(
         self, requester: FhirRequester, resource_type: str, resource_id: str

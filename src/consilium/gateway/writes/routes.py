@@ -140,7 +140,7 @@ class _WriteHandler:
         newest_version = (
             None
             if patient is None
-            else await pending_writes.newest(requester, patient, resource_type, resource_id)
+            else await pending_writes.newest(requester.for_locating(), patient, resource_type, resource_id)
         )
         if newest_version is None:
             # A write that release ef180154 accepted is only in the queue until the chart has it.

@@ -10,6 +10,10 @@ from consilium.client.operations.charts import linking, unlinking
 from consilium.client.operations.network.history import records_of
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.bulk.wards.list_charts import open_readable_charts
+from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.gateway.charts.locating import open_by_resource_ids
+from consilium.gateway.charts.merged import shown_under
+from consilium.gateway.charts.shared import SharedCharts
 from consilium.gateway.staff.reasons import AccessReasons
 from tests.unit.gateway.review.merge_fixtures import HIV, clinic as clinic
 from tests.unit.gateway.writes.desk import person, pulse
@@ -137,10 +141,11 @@ async def test_a_forbidden_id_in_a_readable_chart_looks_unknown(clinic, is_stric
         desk.writes.charts._require_reason = AccessReasons(desk.care.north, clinic.database).require
 
     async def read(path, resource_id):
-        desk.writes.charts.close_all()
-        response, body = await desk.endpoint.ask("GET", path.format(resource_id))
-        return response.status, body.decode().replace(resource_id, "ID")
+        """Return the responses to a request and to a later search, which covers the open charts."""
+        responses = [await desk.endpoint.ask("GET", url) for url in (path.format(resource_id), "Observation")]
+        return [(response.status, body.decode().replace(resource_id, "ID")) for response, body in responses]
 
+    desk.writes.charts.close_all()
     for path in (
         "Condition?_id={}",
         "Condition/{}",
@@ -148,9 +153,25 @@ async def test_a_forbidden_id_in_a_readable_chart_looks_unknown(clinic, is_stric
         "Binary/{}",
         "Provenance/ledger-{}",
     ):
-        assert await read(path, condition["id"]) == await read(path, "ab" * 16), path
-    _, body = await read("Observation/{}", pulse_id)
+        assert await read(path, "ab" * 16) == await read(path, condition["id"]), path
+    (_, body), (_, later_body) = await read("Observation/{}", pulse_id)
     assert ("reason_required" if is_strict else "8867-4") in body
+    assert ("8867-4" in later_body) == (not is_strict)
+
+
+async def test_a_deleted_id_looks_unknown_to_a_clinician_who_is_blocked_in_the_other_account(clinic):
+    desk, record_id = clinic.desk, await record_pulse(clinic, clinic.kept)
+    await desk.send("DELETE", f"Observation/{record_id}", None, 204)
+    await desk.record()
+    await clinic.merge()
+    await desk.endpoint.get(f"Observation/{record_id}", 410)
+    await clinic.block(clinic.retired, await clinic.log_in_as_lee())
+    for path in ("Observation/{}", "Observation/{}/_history/2"):
+        outcomes = [
+            json.dumps(await desk.endpoint.get(path.format(resource_id), 404)).replace(resource_id, "ID")
+            for resource_id in (record_id, "ab" * 16)
+        ]
+        assert outcomes[0] == outcomes[1]
 
 
 @pytest.mark.parametrize("relation", ["merged", "linked"])
@@ -196,6 +217,8 @@ async def test_a_clinician_who_is_blocked_in_the_other_account_cannot_probe_the_
     paths = [
         f"Observation?patient={patient}&code=8867-4&_summary=count",
         f"Observation?patient={patient}&code=0000-0",
+        f"Patient?_id={patient}&birthdate=gt1900&_summary=count",
+        f"Patient?_id={patient}&birthdate=1900",
         f"Patient/{patient}/$everything?_type=Procedure",
         f"DocumentReference/$docref?patient={patient}&type=http://loinc.org|18842-5",
     ]
@@ -208,7 +231,39 @@ async def test_a_clinician_who_is_blocked_in_the_other_account_cannot_probe_the_
     other_patient = await desk.chart_id("Patient", "other")
     page = await desk.endpoint.get(f"Observation?patient={patient},{other_patient}&_summary=count")
     assert page["total"] == 0
+    assert (await desk.endpoint.get(f"Patient?_id={patient},{other_patient}&_summary=count"))["total"] == 1
     headers = {"Content-Type": "application/fhir+json", "If-None-Exist": f"patient={patient}&code=8867-4"}
     body = json.dumps(pulse(f"Patient/{patient}", 70)).encode()
     response, _ = await desk.endpoint.ask("POST", "Observation", headers, body)
     assert response.status == 201
+
+
+async def test_only_a_permitted_id_opens_its_chart_for_the_other_gateways(clinic):
+    desk, pulse_id = clinic.desk, await record_pulse(clinic, clinic.kept)
+    await clinic.write(clinic.kept, "Condition", test_merge_routes.HIV)
+    (condition,) = await desk.search(f"Condition?patient={clinic.kept}")
+    await join(clinic, "linked")
+    desk.writes.charts.close_all()
+    await clinic.chart_text(clinic.kept)  # The gateway finds the link.
+    await clinic.block(clinic.retired, await clinic.log_in_as_lee(), is_sensitive_only=True)
+    requester, other_cache = desk.endpoint.askers.one, mock.AsyncMock()
+    here, there = (
+        SharedCharts(clinic.database, "charts", cache, desk.writes.clock_ms)
+        for cache in (desk.writes.charts, other_cache)
+    )
+    for resource_id, chart_count in ((condition["id"], 0), (pulse_id, 1)):
+        await open_by_resource_ids(here, clinic.gate, requester, [resource_id])
+        await there.recall(requester, lambda chart: False)
+        assert (len(here.opened(requester)), other_cache.open.call_count) == (chart_count, chart_count)
+
+
+@pytest.mark.parametrize(
+    ("resource_type", "list_name", "reference_name"),
+    [("Linkage", "item", "resource"), ("Person", "link", "target")],
+)
+def test_a_resource_that_links_two_accounts_still_names_both(resource_type, list_name, reference_name):
+    accounts = (b"a" * 16, b"b" * 16)
+    links = [{reference_name: {"reference": f"Patient/{account.hex()}"}} for account in accounts]
+    resource = {"resourceType": resource_type, list_name: links}
+    entry = replace(placeholder_patient(accounts[1]), type=resource_type, resource=resource, body=b"")
+    assert shown_under(entry, accounts[0]).resource[list_name] == links
