@@ -252,7 +252,7 @@ class _Chart:
             if self.fails_without_quota:
                 raise refusal
         # A lagging or failing custodian still has the record, so its parts must not be left out.
-        elif is_outage(refusal) or refusal.code in ("custodian.stale", "rpc.internal"):
+        elif is_outage(refusal) or refusal.code.startswith(("rpc.", "custodian.stale")):
             raise refusal
         if record_id and refusal.code == "vault.oversized":
             self.links[record_id] = _Links()

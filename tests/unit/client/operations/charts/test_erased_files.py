@@ -88,3 +88,15 @@ async def test_a_failed_read_is_reported_and_prevents_no_erasure(care, monkeypat
         (LETTER.record,),
         False,
     )
+
+
+@pytest.mark.parametrize("code", ["rpc.remote_error", "rpc.unknown_method", "rpc.answer_too_large"])
+async def test_a_failing_node_stops_the_erasure_so_that_no_file_is_left_out(care, monkeypatch, code):
+    await store(care, care.north, SCAN, LETTER)
+
+    def fail(*_):
+        raise Refused(code)
+
+    monkeypatch.setattr(charts, "read_records", fail)
+    with pytest.raises(Refused, match=code):
+        await erase(care, care.patient)
