@@ -57,6 +57,7 @@ _DUE: Final = (
     .order_by(ITEMS.c.due_ms)
     .limit(ITEMS_PER_QUERY)
 )
+_FIRST_DELAYED: Final = sa.select(ITEMS.c.number).where(_IS_JOB, ~ITEMS.c.is_failed).limit(1)
 _FIRST_IN_ORDER: Final = (
     ITEMS.select().where(ITEMS.c.order_key == sa.bindparam("of_key")).order_by(ITEMS.c.number).limit(1)
 )
@@ -107,6 +108,11 @@ def find(transaction: DatabaseTransaction, item: JobItem) -> sa.Row[Any] | None:
 def due(transaction: DatabaseTransaction, job: str, now_ms: int) -> Sequence[sa.Row[Any]]:
     """Return some of a job's rows whose next attempt is due, or which an operator has discarded."""
     return transaction.execute(_DUE, {"of_job": job, "now_ms": now_ms}).all()
+
+
+def has_delayed(transaction: DatabaseTransaction, job: str) -> bool:
+    """Return whether one of a job's items only waits for an error to pass, or for an earlier item."""
+    return transaction.execute(_FIRST_DELAYED, {"of_job": job}).first() is not None
 
 
 def is_held(transaction: DatabaseTransaction, order_key: bytes | None) -> bool:

@@ -15,7 +15,7 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.session import Session
 from consilium.database import recorded_deaths
-from consilium.database.jobs import ItemId, for_each
+from consilium.database.jobs import ItemId, failed_items, for_each
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.matching import duplicates, patient_index, recorded_care
 from consilium.ingest.matching.fingerprints import parse
@@ -26,6 +26,8 @@ from consilium.runtime.transient_errors import is_transient_error
 
 JOB: Final = "patient_index.backfill"
 ACCOUNTS_PER_QUERY: Final = 100
+ACCOUNT_TIMEOUT_S: Final = 3_600.0
+"""A step may have to decrypt every record of a very large chart. It holds no claim, so a restart repeats it at once."""
 DUPLICATES_INTERVAL_S: Final = 5.0
 
 _log = structlog.get_logger("gateway")
@@ -82,6 +84,7 @@ class IndexBackfill:
             identify=lambda account: ItemId(account, account),
             clock_ms=lambda: self._institution.clock_ms,
             is_complete=is_complete,
+            timeout_s=ACCOUNT_TIMEOUT_S,
         )
 
     async def find_duplicates(self) -> None:
@@ -90,10 +93,18 @@ class IndexBackfill:
             pass
 
     async def is_complete(self) -> bool:
-        """Return whether the pass has no account left to index, except for the failed items."""
-        return self._is_done or not await self._database.query(
+        """Return whether the pass has no account left to index, except for those whose error will not pass."""
+        if not self._is_done and await self._database.query(
             self._journal.unindexed, self._last_patient_ref, 1
-        )
+        ):
+            return False
+        has_skipped_accounts = self._index in self._unfinished.values()
+        return not (has_skipped_accounts and await self._database.query(self._has_delayed_accounts))
+
+    def _has_delayed_accounts(self) -> bool:
+        self._database.prepare(failed_items.SCHEMA)
+        with self._database.read() as transaction:
+            return failed_items.has_delayed(transaction, JOB)
 
     async def _index(self, account: bytes) -> None:
         if patient_records := await self._patient_records(account):

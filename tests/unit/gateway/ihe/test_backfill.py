@@ -10,6 +10,7 @@ from consilium.ingest.matching import patient_index
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.tables import FINGERPRINTS, PATIENT_RECORDS, SCHEMA, TERMS
 from consilium.ledger.errors import Refused
+from tests.support.jobs import failed_codes
 from tests.unit.gateway.writes.desk import person, pulse
 
 pytestmark = pytest.mark.integration
@@ -40,6 +41,7 @@ async def test_the_backfill_resumes_after_an_outage_and_makes_patients_findable(
         pytest.raises(Refused),
     ):
         await task.run()
+    await desk.care.pass_time(60_000)  # The account that met the outage is delayed.
     await task.run()
     with mock.patch.object(chart_records, "_read_own", wraps=chart_records._read_own) as reads:
         found = await desk.search("Patient?given=Nora")
@@ -65,3 +67,21 @@ async def test_an_erasure_permanently_removes_a_patient_from_the_index(desk, jou
                 database.patient_ref(other)
             }
     assert [one["id"] for one in await desk.search("Patient?given=Nora")] == [other.hex()]
+
+
+@pytest.mark.parametrize(("code", "is_complete"), [("rpc.internal", False), ("vault.deleted", True)])
+async def test_the_index_is_incomplete_while_an_account_is_only_delayed(desk, journal, code, is_complete):
+    with mock.patch.object(backfill, "records_of", side_effect=Refused(code)):
+        for _ in range(2):  # The second pass is that of a restarted gateway.
+            task = backfill.IndexBackfill(journal, desk.care.north)
+            await task.run()
+            assert await task.is_complete() == is_complete
+    await desk.care.pass_time(60_000)
+    await task.run()
+    assert (await task.is_complete(), journal.unindexed(b"", 9)) == (True, [])
+
+
+async def test_an_account_has_the_backfills_own_time_limit(desk, journal, monkeypatch):
+    monkeypatch.setattr(backfill, "ACCOUNT_TIMEOUT_S", 0)
+    await backfill.IndexBackfill(journal, desk.care.north).run()
+    assert failed_codes(journal.database) == ["jobs.timeout"] * 2
