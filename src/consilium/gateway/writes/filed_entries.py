@@ -16,6 +16,7 @@ import structlog
 
 from consilium.database import chart_entries
 from consilium.database.chart_entries import WAITING, WaitingEntry
+from consilium.database.errors import is_database_failure
 from consilium.database.jobs import ItemId, for_each
 from consilium.database.jobs.attempts import ITEM_TIMEOUT_S, attempt, is_outage
 from consilium.gateway.writes.store import WriteEffects, WriteStore, application_client, filed_version
@@ -141,7 +142,8 @@ class FiledEntries:
             try:
                 await self._queue.take(IngestionBatch(version.batch, _source(entry), (change,)))
             except Refused as refusal:
-                if is_transient_error(refusal):
+                # A damaged database says nothing about the entry, which must wait for the repair.
+                if is_transient_error(refusal) or is_database_failure(refusal):
                     raise
                 await asyncio.to_thread(self._hold, entry, change, refusal)
             else:

@@ -22,6 +22,7 @@ from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
+from tests.support.jobs import failed_codes
 from tests.unit.gateway.writes.desk import open_desk
 
 pytestmark = pytest.mark.integration
@@ -167,6 +168,21 @@ async def test_an_invalid_entry_goes_to_the_review_queue(clinic):
     await clinic.file(clinic.order())
     await clinic.record()
     assert [status for *_, status in await clinic.shown()] == ["active"]
+
+
+async def test_an_entry_waits_as_a_failed_item_while_the_database_is_damaged(clinic):
+    count, writes = await clinic.record_count(), clinic.desk.writes
+    clock = mock.Mock(return_value=writes.clock_ms())
+    gateway = filed_entries.FiledEntries(writes.store, writes.queue, clock)
+    await clinic.file(clinic.order())
+    with mock.patch.object(type(writes.queue), "take", side_effect=Refused("database.damaged")):
+        await gateway.release_due(0)
+    assert failed_codes(clinic.database) == ["database.damaged"]
+    assert not ReviewQueue(clinic.database).page()
+    clock.return_value += 60_000
+    await gateway.release_due(0)
+    await clinic.desk.record()
+    assert (await clinic.record_count(), failed_codes(clinic.database)) == (count + 1, [])
 
 
 async def test_declining_removes_waiting_entries_but_keeps_recorded_ones_current(clinic):
