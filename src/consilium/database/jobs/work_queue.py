@@ -34,6 +34,8 @@ ROWS_PER_POLL_MAX: Final = 10_000
 """How far a poll looks past the due rows that cannot start yet."""
 OUTAGE_PAUSE_S: Final = 1.0
 """After an outage, the queue starts no item for this long. The item moves to the back, so it starves no other."""
+RENEW_BEFORE_MS: Final = 30_000
+"""A queue that renews its claims does so when they have less than this time left."""
 RELEASE_TIMEOUT_S: Final = 2.0
 """How long a process that stops waits to give up its claims."""
 
@@ -68,6 +70,8 @@ class WorkQueue(Generic[_Item]):
         condition: Selects the queue's rows, if the table has others too.
         items_at_once: The number of items that run at the same time. Failed ones get at most half of these places,
             unless they have a new row whose due time is 0.
+        renews_claims: Whether `run` keeps extending a short claim, so that a long `timeout_s` does not delay the
+            recovery from a crash.
         retry: The delays after an error that may pass.
         delay_s_max: Limits the delay after any error, for work that must continue soon after a repair.
         pauses_in_outage: Whether one item's outage pauses the others. Turn it off if items depend on other members.
@@ -86,6 +90,7 @@ class WorkQueue(Generic[_Item]):
     items_at_once: int = 1
     poll_interval_s: float = 1.0
     timeout_s: float = ITEM_TIMEOUT_S
+    renews_claims: bool = False
     retry: Retry = failed_items.RETRY
     delay_s_max: float | None = None
     pauses_in_outage: bool = True
@@ -114,6 +119,7 @@ class WorkQueue(Generic[_Item]):
         self._has_work = asyncio.Event()
         self._running: dict[_Key, _Claim[_Item]] = {}
         self._resume_s = 0.0
+        self._claim_s = ITEM_TIMEOUT_S if self.renews_claims else self.timeout_s
 
     def wake(self) -> None:
         """Look for due rows now."""
@@ -128,6 +134,7 @@ class WorkQueue(Generic[_Item]):
                 while True:
                     self._has_work.clear()
                     if monotonic_s() >= revisit_s:
+                        await self._renew_claims()
                         await self._revisit()
                         revisit_s = monotonic_s() + REVISIT_EVERY_S
                     if (pause_s := self._resume_s - monotonic_s()) > 0:
@@ -208,7 +215,7 @@ class WorkQueue(Generic[_Item]):
                     continue
                 item = self._item_for(key, getattr(rows[0], PATIENT, None))
                 has_failed = failed_items.find(transaction, item) is not None
-                claim = _Claim[_Item](key, item, claim_until_ms(now_ms, self.timeout_s), has_failed, is_retry)
+                claim = _Claim[_Item](key, item, claim_until_ms(now_ms, self._claim_s), has_failed, is_retry)
                 transaction.execute(self._update_item, {**_parameters(key), self.due_column: claim.until_ms})
                 try:
                     with transaction.savepoint():
@@ -245,12 +252,28 @@ class WorkQueue(Generic[_Item]):
                 due_ms = failed_items.record(transaction, claim.item, error, now_ms, self.retry)
                 if due_ms is not None and self.delay_s_max is not None:
                     due_ms = min(due_ms, now_ms + round(self.delay_s_max * 1_000))
-                self._end_claim(transaction, claim, due_ms)
+                self._move_claimed(transaction, claim, due_ms)
 
-    def _end_claim(self, transaction: DatabaseTransaction, claim: _Claim[_Item], due_ms: int | None) -> None:
+    def _move_claimed(
+        self, transaction: DatabaseTransaction, claim: _Claim[_Item], due_ms: int | None
+    ) -> None:
         """Set the due time of a claim's rows. A row that was written in the meantime keeps its own."""
         values = {**_parameters(claim.key), "claim_ms": claim.until_ms, self.due_column: due_ms}
         transaction.execute(self._update_claimed, values)
+
+    async def _renew_claims(self) -> None:
+        soon_ms = self.clock_ms() + RENEW_BEFORE_MS
+        claims = [claim for claim in self._running.values() if claim.until_ms < soon_ms]
+
+        def renew() -> None:
+            until_ms = claim_until_ms(self.clock_ms(), self._claim_s)
+            with self.database.write() as transaction:
+                for claim in claims:
+                    self._move_claimed(transaction, claim, until_ms)
+                    claim.until_ms = until_ms
+
+        if self.renews_claims and claims:
+            await self.database.run(renew)
 
     async def _release_claims(self) -> None:
         claims, self._running = [*self._running.values()], {}
@@ -258,7 +281,7 @@ class WorkQueue(Generic[_Item]):
         def release() -> None:
             with self.database.write() as transaction:
                 for claim in claims:
-                    self._end_claim(transaction, claim, self.clock_ms())
+                    self._move_claimed(transaction, claim, self.clock_ms())
 
         if claims:
             with suppress(Refused, TimeoutError):  # The claims then expire.
@@ -285,7 +308,7 @@ class WorkQueue(Generic[_Item]):
                         continue
                     if row.due_ms == 0:  # An operator has asked for another attempt.
                         transaction.execute(self._update_item, {**_parameters(key), self.due_column: now_ms})
-                    failed_items.reschedule(transaction, item, claim_until_ms(now_ms, self.timeout_s))
+                    failed_items.reschedule(transaction, item, claim_until_ms(now_ms, self._claim_s))
 
         if await self.database.query_grouped(has_due):
             await self.database.run(revisit)

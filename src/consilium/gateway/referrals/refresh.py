@@ -36,6 +36,8 @@ from consilium.ingest.validation.sender_addresses import DELETED
 from consilium.ledger.errors import Refused
 
 REFERRALS_AT_ONCE: Final = 4
+REFRESH_TIMEOUT_S: Final = 1_800.0
+"""A look may have to open a very large chart."""
 RETRY_MS: Final = 30_000
 """The least wait before another look at a request that could not be read."""
 RETRY_S_MAX: Final = 30.0
@@ -77,6 +79,8 @@ class Refresher:
             read=lambda transaction, rows: transaction.unpack(rows[0].value, Referral),
             handle=self._refresh,
             items_at_once=REFERRALS_AT_ONCE,
+            timeout_s=REFRESH_TIMEOUT_S,
+            renews_claims=True,
             delay_s_max=RETRY_S_MAX,
             pauses_in_outage=False,
         )

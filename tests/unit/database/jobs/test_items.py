@@ -13,6 +13,7 @@ from consilium.database.jobs.follower import OUTAGES_PER_EVENT_MAX
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
 from consilium.runtime.jobs import JobRunner
+from consilium.runtime.retry import Retry
 
 ADA, BEN = b"a" * 16, b"b" * 16
 PATIENTS = {1: ADA, 2: BEN, 3: ADA}
@@ -244,6 +245,32 @@ async def test_a_claim_survives_a_crash_and_then_expires(work):
     work.now_ms += HOUR_MS
     await work.queue().run_once()
     assert work.finished == [2, 3, 1]
+
+
+async def test_a_renewed_claim_outlasts_a_slow_item_and_expires_soon_after_a_crash(work, monkeypatch):
+    monkeypatch.setattr("consilium.database.jobs.work_queue.REVISIT_EVERY_S", 0)
+    has_started = asyncio.Event()
+
+    async def hang(_):
+        has_started.set()
+        await asyncio.Event().wait()
+
+    async def claim_left_ms():
+        return work.select(ROWS)[0].due_ms - work.now_ms
+
+    queue = work.queue(handle=hang, timeout_s=3_600, renews_claims=True, poll_interval_s=0.05)
+    task = asyncio.create_task(JobRunner([queue]).run())
+    try:
+        await has_started.wait()
+        for _ in range(3):
+            poll = Retry(first_s=0.05, within_s=30).poll(claim_left_ms, lambda left_ms: left_ms == 70_000)
+            assert await poll == 70_000
+            work.now_ms += 50_000
+        await work.queue().run_once()
+        assert work.finished == [2, 3]
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
 
 
 async def test_a_queue_that_is_stopped_gives_up_its_claim(work):
