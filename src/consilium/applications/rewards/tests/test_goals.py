@@ -161,6 +161,19 @@ async def test_a_chart_that_breaks_the_rules_does_not_block_the_others(database)
         assert clinic.call(ADA).next_check_ms == clinic.call(BEN).next_check_ms
 
 
+async def test_a_confirmation_that_commits_late_does_not_fail_the_check(database):
+    confirm = checks.client.confirm
+
+    async def confirm_after_earlier_run(session, keys):
+        await confirm(session, keys)
+        await confirm(session, keys)
+
+    async with clinic_with(database, ADA) as clinic:
+        with mock.patch.object(checks.client, "confirm", confirm_after_earlier_run):
+            await clinic.check_at(goals.first_check_ms(clinic.session.clock_ms))
+        assert (clinic.outcomes(ADA), clinic.reads) == (["met"], [ADA])
+
+
 async def test_no_chart_is_read_after_the_programme_has_ended(database):
     async with clinic_with(database, ADA) as clinic:
         await clinic.check_at(clinic.session.clock_ms + 100 * DAY_MS)

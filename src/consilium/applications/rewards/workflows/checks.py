@@ -30,6 +30,8 @@ from consilium.ledger.api import Refused
 INTERVAL_S: Final = 30.0
 PARTICIPANTS_PER_RUN_MAX: Final = client.CONFIRMED_MAX // len(GOALS)
 RETRY_MS: Final = 3_600_000
+READ_MARKERS_AGAIN: Final = Retry(attempts=5, first_s=0.5, max_s=4.0)
+"""An earlier run's transaction may commit after the markers were read, and certified state shows it a little later."""
 
 
 async def run(context: JobContext) -> None:
@@ -93,14 +95,24 @@ async def _confirm_codes(session: Session, participants: Sequence[Participant], 
         for participant in participants
         for goal in GOALS
     ]
-    markers = await session.rpc.states(
-        [
-            FACTS.key(contract.CONFIRMED.code, session.identity, meant_for(session.identity, about_key(key)))
-            for key in keys
-        ]
-    )
-    if new_keys := [key for key, marker in zip(keys, markers, strict=True) if marker is None]:
-        await client.confirm(session, new_keys)
+    marker_keys = [
+        FACTS.key(contract.CONFIRMED.code, session.identity, meant_for(session.identity, about_key(key)))
+        for key in keys
+    ]
+
+    async def confirm_missing() -> Refused | None:
+        markers = await session.rpc.states(marker_keys)
+        try:
+            if new_keys := [key for key, marker in zip(keys, markers, strict=True) if marker is None]:
+                await client.confirm(session, new_keys)
+        except Refused as refusal:
+            if refusal.code != "rewards.confirmed_already":
+                raise
+            return refusal
+        return None
+
+    if (conflict := await READ_MARKERS_AGAIN.poll(confirm_missing, lambda error: error is None)) is not None:
+        raise conflict
 
 
 async def _check(
