@@ -53,7 +53,7 @@ class ClaimedAccounts:
 
     async def _round(self) -> Pause | None:
         has_more = await asyncio.to_thread(self._find_claims)
-        if self._patients and await asyncio.to_thread(lambda: self._database.was_created):
+        if await asyncio.to_thread(self._may_have_secrets):
             database = await asyncio.to_thread(self._database)
             from consilium.database.jobs import ItemId, for_each  # It imports the database's libraries.
 
@@ -69,6 +69,9 @@ class ClaimedAccounts:
         else:
             self._patients.clear()
         return Pause(PAUSE_S) if has_more else Pause(IDLE_S) if self._patients else None
+
+    def _may_have_secrets(self) -> bool:
+        return bool(self._patients) and self._database.was_created
 
     async def _finish(self, patient: bytes) -> None:
         await asyncio.to_thread(self._drop_secrets, patient)
@@ -110,4 +113,6 @@ class ClaimedAccounts:
                 _log.info("wallets.secrets_dropped")
         except Refused as refusal:
             _log.warning("wallets.secrets_kept", code=refusal.code, account=patient.hex())
-            raise
+            # Another attempt cannot open a wallet that has an operator's private passphrase.
+            if refusal.code != "wallet.wrong_passphrase":
+                raise

@@ -43,6 +43,12 @@ class JobItems:
 
         return new_items_max + await item_loop.failure_count(self.context.database, self.name)
 
+    async def forget_failures(self) -> None:
+        """Forget the list's failed items. Call this instead of `for_each` while a setting turns the work off."""
+        from consilium.database.jobs import item_loop
+
+        await item_loop.forget_failures(self.context.database, self.name)
+
     async def for_each(
         self,
         items: Iterable[_Item],

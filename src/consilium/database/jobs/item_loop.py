@@ -32,6 +32,17 @@ async def failure_count(database: Database, job: str) -> int:
     return min(len(await database.query(_read_failures, database, job)), FAILURES_COUNTED_MAX)
 
 
+async def forget_failures(database: Database, job: str) -> None:
+    """Delete a job's stored failures. This writes nothing if there are none."""
+
+    def delete() -> None:
+        with database.write() as transaction:
+            transaction.execute(ITEMS.delete().where(ITEMS.c.job == job))
+
+    if await failure_count(database, job):
+        await database.run(delete)
+
+
 async def for_each(
     database: Database,
     job: str,

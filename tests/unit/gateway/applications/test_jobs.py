@@ -16,6 +16,7 @@ from consilium.applications.devices.database import days, schema
 from consilium.applications.devices.workflows import recording
 from consilium.applications.messages.routes import notifier
 from consilium.applications.prescription.routes import decision_effects
+from consilium.client import RefusedByLedger
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.database.jobs import failed_items
 from consilium.gateway.applications.wiring import ApplicationRoutes
@@ -171,6 +172,29 @@ async def test_an_operator_can_give_up_a_daily_record_that_is_always_rejected(wo
         failed_items.request_discard(transaction, item.id)
     for _ in range(2):
         await run()
+    assert (work.failures(), work.obstacle.await_count) == ([], 1)
+
+
+async def test_a_recovery_that_the_ledger_rejects_is_no_failed_item_and_is_tried_later(work):
+    work.prepare("recovery.complete")
+    run = work.gateway("recovery.complete")
+    work.obstacle = AsyncMock(side_effect=RefusedByLedger("recovery.too_few_approvals"))
+    for _ in range(2):
+        await run()
+        assert (work.finished, work.failures(), work.obstacle.await_count) == ([BEN], [], 1)
+    work.recover()
+    await run()
+    assert work.finished == [BEN, ADA]
+
+
+@pytest.mark.parametrize("name", ["claims.decisions", "claims.payments", "datasets.payouts"])
+async def test_turning_a_job_off_forgets_its_failed_items(work, name):
+    work.prepare(name)
+    run, work.obstacle = work.gateway(name), AsyncMock(side_effect=KeyError)
+    await run()
+    assert len(work.failures()) == 1
+    work.settings = SimpleNamespace(unattended=None, collect_orders=False)
+    await run()
     assert (work.failures(), work.obstacle.await_count) == ([], 1)
 
 

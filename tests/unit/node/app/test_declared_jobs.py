@@ -2,6 +2,7 @@
 
 import dataclasses
 from types import SimpleNamespace
+from unittest import mock
 
 import msgspec
 import pytest
@@ -12,6 +13,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.erasure.erasure_types import CARRIED
 from consilium.contracts.erasure.retention_rules import DeclareRetention
 from consilium.database.jobs import failed_items
+from consilium.database.managed_wallets import ManagedWallets
 from consilium.ledger.errors import Refused
 from consilium.node.app.retention_expiry import RetentionExpiry
 from consilium.node.app.tasks import Tasks
@@ -20,6 +22,7 @@ from consilium.runtime import jobs
 from consilium.runtime.jobs import Periodic, code_of
 from consilium.runtime.retry import Retry
 from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, ContractHarness
+from tests.support.jobs import failed_codes
 from tests.support.servers.notification_servers import notification_servers
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.node.app.retention_expiry_fixtures import chain_of
@@ -138,3 +141,21 @@ async def test_a_failing_patient_is_stored_and_tried_again_without_a_new_block(d
     clock.now_ms += DAY_MS
     await job.run_once()
     assert (handled, stored_codes()) == ([PAUL.id, PETRA.id], [])
+
+
+@pytest.mark.parametrize(("code", "failed_count"), [("wallet.wrong_passphrase", 0), ("wallet.damaged", 1)])
+async def test_a_private_passphrase_is_logged_and_only_damage_is_a_failed_item(
+    database, logs, code, failed_count
+):
+    chain = SimpleNamespace(
+        base=0,
+        tip=SimpleNamespace(height=1),
+        state=ContractHarness().populate().state,
+        events_of_kinds=lambda cursor, *_: ([SimpleNamespace(subjects=[PETRA.id])], cursor),
+        state_rows=lambda *_: [],
+    )
+    accounts = ClaimedAccounts(chain, mock.Mock(return_value=database, was_created=True), lambda: 1)
+    with mock.patch.object(ManagedWallets, "drop_secrets", side_effect=Refused(code)):
+        await accounts.job().run_once()
+    assert failed_codes(database) == [code] * failed_count
+    assert [entry["code"] for entry in logs if entry["event"] == "wallets.secrets_kept"] == [code]

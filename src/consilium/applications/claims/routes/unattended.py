@@ -16,18 +16,21 @@ PAYMENT_INTERVAL_S: Final = 30.0
 
 async def decide_new_claims(context: JobContext) -> None:
     """Approve the clean claims and requests that have arrived, and refer the others to a reviewer."""
+    job_items = JobItems(context, "claims.decisions")
     if context.settings.unattended is not None:
-        await (await _payer_of(context)).decide_new_claims(JobItems(context, "claims.decisions"))
+        await (await _payer_of(context)).decide_new_claims(job_items)
+    else:
+        await job_items.forget_failures()
 
 
 async def pay_batches(context: JobContext) -> None:
     """Pay the automatically approved claims from the payer's ledger account."""
-    settings = context.settings.unattended
+    settings, job_items = context.settings.unattended, JobItems(context, "claims.payments")
     if settings is not None and settings.pay:
         payer = await _payer_of(context)
-        await payer.pay_batches(
-            partial(ledger_account, context.session, settings.currency), JobItems(context, "claims.payments")
-        )
+        await payer.pay_batches(partial(ledger_account, context.session, settings.currency), job_items)
+    else:
+        await job_items.forget_failures()
 
 
 async def _payer_of(context: JobContext) -> UnattendedPayer:

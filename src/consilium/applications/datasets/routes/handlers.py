@@ -107,12 +107,15 @@ async def collect(context: Context, request: Request) -> bodies.Order:
 
 async def pay_patients(context: JobContext) -> None:
     """Make the payouts that are due, after collecting the due orders if the settings ask for it."""
+    job_items = JobItems(context, "datasets.payouts")
     if context.settings.collect_orders:
-        await _collect_due_orders(context)
+        await _collect_due_orders(context, job_items)
+    else:
+        await job_items.forget_failures()
     await client.pay(context.session, _store(context))
 
 
-async def _collect_due_orders(context: JobContext) -> None:
+async def _collect_due_orders(context: JobContext, job_items: JobItems) -> None:
     """Collect each order that the contract allows. An order that fails does not delay the others."""
     from consilium.applications.datasets.database.store import sales
 
@@ -133,7 +136,7 @@ async def _collect_due_orders(context: JobContext) -> None:
             if refusal.code != "datasets.not_possible":  # The order is not due, or is already collected.
                 raise
 
-    await JobItems(context, "datasets.payouts").for_each(sorted(order_ids), collect, ItemId)
+    await job_items.for_each(sorted(order_ids), collect, ItemId)
 
 
 def _store(context: JobContext) -> LazyStore:

@@ -114,11 +114,12 @@ async def test_a_payout_for_one_disease_waits_and_then_adds_decoy_patients(
 
 
 async def test_collecting_an_order_is_idempotent_and_the_hourly_job_pays_its_patients(
-    store: LazyStore, tmp_path: Path
+    store: LazyStore,
 ) -> None:
     async with market(4) as town:
-        location = StoreLocation(tmp_path / "datasets")
-        context: Any = SimpleNamespace(session=town.hospital, database=location, settings=bodies.Settings())
+        context: Any = SimpleNamespace(
+            session=town.hospital, database=store._open(), settings=bodies.Settings()
+        )
         (job,) = declaration.ROUTES.jobs
         for people, disease in ((town.people[:2], "MONDO:0005105"), (town.people[2:], "MONDO:0005015")):
             await job.run(context)

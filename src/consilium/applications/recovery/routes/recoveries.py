@@ -18,7 +18,6 @@ from consilium.appkit import (
     JobItems,
     Request,
     Response,
-    Retry,
     RouteError,
     managed_session,
 )
@@ -28,7 +27,7 @@ from consilium.applications.recovery.routes.patients import Id, require_own_pati
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session, events_of
 
 NUMBER_DIGITS: Final = 12
-RETRY_REJECTED: Final = Retry(first_s=3_600.0)
+REJECTED_PAUSE_MS: Final = 60 * 60 * 1000
 """The ledger rejects a completion if a veto came first, an approver no longer qualifies, or the patient has died."""
 CERTIFIED_WITHIN_MS: Final = 10 * 60 * 1000
 """Certified state lags behind events, so a patient without a visible proposal is still watched for this long."""
@@ -171,16 +170,27 @@ async def cancel(context: Context, request: Request) -> Response:
 async def complete_due(context: JobContext) -> None:
     """Complete the recoveries that this institution has approved and whose waiting period has ended."""
     session = context.session
+    retry_times: dict[tuple[bytes, bytes], int] = context.state.get("rejected", {})
+    retry_times = context.state["rejected"] = {
+        recovery: retry_ms for recovery, retry_ms in retry_times.items() if session.clock_ms < retry_ms
+    }
+
+    async def complete(recovery: tuple[bytes, bytes]) -> None:
+        try:
+            await client.complete(session, *recovery)
+        except RefusedByLedger:  # An operator can do nothing about this, so it is not a failed item.
+            retry_times[recovery] = session.clock_ms + REJECTED_PAUSE_MS
+
     ready_recoveries = [
         (patient, proposal.key)
         for patient, proposal in await open_recoveries(context)
         if proposal.ready_ms is not None
         and session.identity in proposal.approved_by
+        and (patient, proposal.key) not in retry_times
         and proposal.ready_ms <= await session.tip_ms()
     ]
     await JobItems(context, "recovery.complete").for_each(
         ready_recoveries,
-        lambda recovery: client.complete(session, *recovery),
+        complete,
         lambda recovery: ItemId(b"".join(recovery), recovery[0]),
-        retry=lambda error: RETRY_REJECTED if isinstance(error, RefusedByLedger) else Retry(first_s=1.0),
     )
