@@ -18,6 +18,7 @@ EXCEPTIONS = {
     ("config/layout.py", "knows a cluster's layout"),  # the error for a cluster's folder given as `--node`
     ("cli/node/join.py", "looks above a folder"),  # `node init` avoids the default ports of other new nodes
     ("database/wallet_folder.py", "looks above a folder"),  # finds the node that contains a wallet folder
+    ("node/custody/lost_erasures/requests.py", "looks above a folder"),  # syncs the data folder
     ("runtime/files.py", "looks above a folder"),  # finds the nearest folder that exists
     ("storage/promise.py", "looks above a folder"),  # syncs the data folder
 }

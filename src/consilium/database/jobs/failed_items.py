@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 from consilium.database.connection import DatabaseTransaction
 from consilium.database.keys import PatientRef
-from consilium.database.schema import StoreSchema, patient_column
+from consilium.database.schema import StoreSchema, Unowned, patient_column
 from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import code_of, is_transient
 from consilium.runtime.retry import Retry
@@ -43,6 +43,7 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Index("ix_failed_items_items_job_due_ms", "job", "due_ms"),
     retainable=False,
+    unowned=Unowned("An item can concern no patient, or several.", until="the item succeeds or is discarded"),
 )
 """`is_failed` is false while the item only waits for an error to pass. `number` is its id for operators."""
 

@@ -15,7 +15,16 @@ from consilium.cli.doctor import database_checks
 from consilium.cli.doctor.examined import ExaminedNode
 from consilium.config.backup_status import RESTORED_FILE
 from consilium.config.layout import node_config
-from consilium.database import backends, checking, copying, erased_patients, legacy, suspensions
+from consilium.database import (
+    account_links,
+    backends,
+    checking,
+    copying,
+    erased_patients,
+    legacy,
+    staff_merges,
+    suspensions,
+)
 from consilium.database.keys import PATIENT_KEYS
 from consilium.database.layout import DATA_FILE, KEYS_FILE
 from consilium.database.schema import CORE, IDENTITY, STORES
@@ -29,7 +38,8 @@ from tests.unit.ingest.review.review_store_fixtures import finding
 @pytest.fixture
 def few_stores(monkeypatch):
     """Leave out the stores that a test does not use. Checking or copying all of them takes a second each time."""
-    monkeypatch.setattr(plugins, "schemas", lambda: [CORE, erased_patients.SCHEMA, SCHEMA, CLAIMS_SCHEMA])
+    claims_stores = [staff_merges.SCHEMA, account_links.SCHEMA, CLAIMS_SCHEMA]
+    monkeypatch.setattr(plugins, "schemas", lambda: [CORE, erased_patients.SCHEMA, SCHEMA, *claims_stores])
 
 
 @pytest.fixture
