@@ -257,7 +257,7 @@ async def test_a_dead_patient_receives_a_record_but_an_erased_one_does_not(desk)
     await erasure.request(desk.care.session(wallet), "consent-withdrawn")
     await desk.care.tick()
     records = await observation_records(desk, wrong)
-    await move(desk, wrong, erased, [records[61]], 422)
+    await move(desk, wrong, erased, [records[61]], 403)
     await desk.record()
     assert await observation_records(desk, wrong) == records
     await move(desk, wrong, dead, [records[61]])
