@@ -128,10 +128,12 @@ def record(
     now_ms: int,
     retry: Retry = RETRY,
     delay_s_max: float | None = None,
+    *,
+    message: str = "",
 ) -> int | None:
     """Store a failed attempt, and return the time of the next one. Without an error, the item waits for an earlier one.
 
-    An erased patient's item is not stored.
+    A `message` replaces that of the error. An erased patient's item is not stored.
     """
     row = find(transaction, item)
     attempts = (row.attempts if row else 0) + (error is not None)
@@ -140,7 +142,7 @@ def record(
     delay_s = delay_s if delay_s_max is None else min(delay_s, delay_s_max)
     due_ms = None if error is None else now_ms + round(delay_s * 1_000)
     if transaction.admits(ITEMS, item.patient):
-        message = error.words if isinstance(error, Refused) else str(error or "")
+        message = message or (error.words if isinstance(error, Refused) else str(error or ""))
         values = {
             "job": item.job,
             "item": item.key,

@@ -94,10 +94,10 @@ class IndexBackfill:
 
     async def is_complete(self) -> bool:
         """Return whether the pass has no account left to index, except for those whose error will not pass."""
-        if not self._is_done and await self._database.query(
-            self._journal.unindexed, self._last_patient_ref, 1
-        ):
-            return False
+        if not self._is_done:
+            next_accounts = await self._database.query(self._journal.unindexed, self._last_patient_ref, 1)
+            if next_accounts:
+                return False
         has_skipped_accounts = self._index in self._unfinished.values()
         return not (has_skipped_accounts and await self._database.query(self._has_delayed_accounts))
 

@@ -40,7 +40,7 @@ from consilium.gateway.subscriptions.requests import HOOK, Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.jobs import JobProgress, code_of
+from consilium.runtime.jobs import JobProgress
 from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 
@@ -246,8 +246,8 @@ class NotificationSender:
             if error is None:
                 failed_items.finish(transaction, item)
             else:
-                summary = Refused(code_of(error), f"Subscription/{subscription_id}")
-                failed_items.record(transaction, item, summary, self._clock_ms())
+                message = f"Subscription/{subscription_id}"
+                failed_items.record(transaction, item, error, self._clock_ms(), message=message)
 
     def _forget_ended(self, active_ids: Collection[str]) -> None:
         active_keys = {self._item_for(subscription_id).key for subscription_id in active_ids}
