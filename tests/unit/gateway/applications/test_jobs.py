@@ -44,6 +44,9 @@ class Work:
         self.session = SimpleNamespace(identity=CLINIC, clock_ms=20_000 * DAY_MS, rpc=None, wallet=None)
         self.session.tip_ms = AsyncMock(side_effect=lambda: self.session.clock_ms)
         database.prepare(failed_items.SCHEMA)
+        # A database thread can hold a round's lock for a moment after that round, and the next would be skipped.
+        self.lock_wait_s, exclusive = 60, database.exclusive
+        monkeypatch.setattr(database, "exclusive", lambda name, _: exclusive(name, self.lock_wait_s))
 
     def prepare(self, name):
         return CASES[name](self, self.monkeypatch.setattr)
@@ -125,6 +128,7 @@ async def test_a_second_gateway_waits_for_the_first_and_continues_after_its_cras
         await asyncio.Event().wait()
 
     work.prepare(name)
+    work.lock_wait_s = 0
     work.obstacle, run_second = AsyncMock(side_effect=hang), work.gateway(name)
     first_round = asyncio.create_task(work.gateway(name)())
     await has_started.wait()

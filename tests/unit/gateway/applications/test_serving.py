@@ -5,7 +5,6 @@ import gzip
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest import mock
 
 import msgspec
 import pytest
@@ -16,10 +15,10 @@ from consilium.client.operations.records import records
 from consilium.gateway.applications import wiring
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.gate import ledger_limits
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.ledger.errors import Refused
+from consilium.runtime.decision_cache import evict_everywhere
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 
@@ -262,8 +261,8 @@ async def test_a_response_about_an_inaccessible_patient_is_denied(database, tmp_
         assert await statuses(at.token("patient/*.rs", **own_app)) == [403, 403]
         await erasure.request(at.care.patient, "consent-withdrawn")
         await at.care.tick()
-        with mock.patch.object(ledger_limits, "FRESH_MS", -1):
-            assert await statuses(at.token("__claims.read")) == [403, 403]
+        evict_everywhere(petra)  # This network delivers no events to the revocation watcher.
+        assert await statuses(at.token("__claims.read")) == [403, 403]
 
 
 async def test_a_public_route_reads_the_current_settings(database, tmp_path):

@@ -3,6 +3,7 @@
 import base64
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
@@ -32,7 +33,9 @@ FIRST_TWO_DAYS = "AuditEvent?date=ge2023-11-14&date=le2023-11-15"
 
 
 def requester(identity, **options):
-    return FhirRequester(SimpleNamespace(identity=identity, clock_ms=DAY_1), **options)
+    return FhirRequester(
+        SimpleNamespace(identity=identity, clock_ms=DAY_1, state=AsyncMock(return_value=None)), **options
+    )
 
 
 TOKENS = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -167,6 +168,7 @@ async def test_an_event_stays_queued_while_the_ledger_is_unavailable(
 @pytest.mark.parametrize("error", [KeyError("bug"), Refused("vault.deleted")], ids=["bug", "final error"])
 async def test_a_failing_subscription_is_stored_and_stops_no_other(database, monkeypatch, error) -> None:
     monkeypatch.setattr(sender, "OUTAGE_RETRY_S", 0.01)
+    monkeypatch.setattr("consilium.runtime.jobs._log", Mock())  # Rendering a traceback takes a second.
     async with desk(database, monkeypatch) as one:
         broken, working = [await one.until(await one.subscribe(), "active") for _ in range(2)]
         evaluator, broken_ids = one.parts._sender._evaluator, {broken["id"]}
