@@ -240,7 +240,7 @@ async def test_a_clinician_who_is_blocked_in_the_other_account_cannot_probe_the_
 
 async def test_only_a_permitted_id_opens_its_chart_for_the_other_gateways(clinic):
     desk, pulse_id = clinic.desk, await record_pulse(clinic, clinic.kept)
-    await clinic.write(clinic.kept, "Condition", test_merge_routes.HIV)
+    await clinic.write(clinic.kept, "Condition", HIV)
     (condition,) = await desk.search(f"Condition?patient={clinic.kept}")
     await join(clinic, "linked")
     desk.writes.charts.close_all()
