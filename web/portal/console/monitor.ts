@@ -56,14 +56,13 @@ class MonitorPage extends WorkPage {
 
   #jobs(): unknown {
     const needsAttention = (job: Job): number => Number(job.failed_items > 0 || job.last_error !== "");
-    const time = (timeMs: number | null): string => (timeMs === null ? "–" : formatTime(timeMs));
     return worklist<Job>({
       name: "jobs", caption: t("monitor.jobs"), empty: t("monitor.noJobs"), key: (job) => job.name,
       rows: [...this.#monitor.jobs].sort((first, second) => needsAttention(second) - needsAttention(first)),
       columns: [
         { label: t("monitor.job"), value: (job) => job.name },
-        { label: t("monitor.lastSuccess"), value: (job) => job.last_success_ms, render: (job) => time(job.last_success_ms) },
-        { label: t("monitor.waitingSince"), value: (job) => job.waiting_since_ms, render: (job) => time(job.waiting_since_ms) },
+        { label: t("monitor.lastSuccess"), type: "time", value: (job) => job.last_success_ms },
+        { label: t("monitor.waitingSince"), type: "time", value: (job) => job.waiting_since_ms },
         { label: t("monitor.failedItems"), type: "number", value: (job) => job.failed_items },
         { label: t("monitor.jobError"), value: (job) => job.last_error, render: (job) => (job.last_error ? tag(job.last_error, "bad") : "–") },
       ],
