@@ -358,7 +358,9 @@ class PendingWrites:
     ) -> list[Entry]:
         """Return a resource's versions. If the pipeline found it to be a duplicate, return those of the original."""
         versions = chart.versions(resource_type, resource_id)
-        entry = None if versions else await self._recorded_as(chart, bytes.fromhex(resource_id))
+        if versions or not LEDGER_ID.fullmatch(resource_id):
+            return versions
+        entry = await self._recorded_as(chart, bytes.fromhex(resource_id))
         if entry is None or entry.type != resource_type:
             return versions
         await self.save(WriteEffects(moves=[_merge(requester.sender, chart.patient, resource_id, entry)]))

@@ -74,6 +74,8 @@ async def test_an_id_works_with_an_empty_cache_and_a_forbidden_id_looks_unknown(
         for path in paths:
             status, body = await read(path, record_id)
             assert (status, "8867-4" in body or "Observation/ID" in body) == (200, True), path
+        assert (await read("Observation/{}/$anchor", record_id))[0] == 200
+        assert (await read("Provenance/ledger-{}/$anchor", record_id))[0] == 404
     await clinic.merge()
     await clinic.block(getattr(clinic, blocking_account), await clinic.log_in_as_lee())
     for path in paths:
