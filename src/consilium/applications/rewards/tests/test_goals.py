@@ -174,6 +174,15 @@ async def test_a_confirmation_that_commits_late_does_not_fail_the_check(database
         assert (clinic.outcomes(ADA), clinic.reads) == (["met"], [ADA])
 
 
+async def test_a_confirmation_that_has_expired_is_repeated_in_the_next_run(database):
+    async with clinic_with(database, ADA) as clinic:
+        with mock.patch.object(checks.client, "confirm", side_effect=Refused("transaction.expired")):
+            await clinic.check_at(goals.first_check_ms(clinic.session.clock_ms))
+        assert clinic.reads == []
+        await clinic.check_at(clinic.session.clock_ms + round(checks.INTERVAL_S * 1_000))
+        assert (clinic.outcomes(ADA), clinic.reads) == (["met"], [ADA])
+
+
 async def test_no_chart_is_read_after_the_programme_has_ended(database):
     async with clinic_with(database, ADA) as clinic:
         await clinic.check_at(clinic.session.clock_ms + 100 * DAY_MS)

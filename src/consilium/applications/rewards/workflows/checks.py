@@ -46,9 +46,8 @@ async def run(context: JobContext) -> None:
     unconfirmed = participants.copy() if offered_goals else []
 
     async def check(patient: bytes) -> None:
-        while (
-            unconfirmed
-        ):  # This waits for the first check, because a failed participant is listed on other days too.
+        # This waits for the first check, because a failed participant is listed on other days too.
+        while unconfirmed:
             await _confirm_codes(session, unconfirmed[:PARTICIPANTS_PER_RUN_MAX], month)
             del unconfirmed[:PARTICIPANTS_PER_RUN_MAX]
         outcomes: dict[Goal, Outcome] = {}
@@ -66,6 +65,8 @@ async def run(context: JobContext) -> None:
 
     def delay_after(error: BaseException) -> Retry:
         """A bug may depend on the chart's content, which an extra read would reveal. It waits for the next check."""
+        if unconfirmed:  # No chart has been read yet.
+            return Retry(first_s=INTERVAL_S / 2)
         retry_ms = min(due_ms, now_ms + RETRY_MS) if isinstance(error, Refused) else due_ms
         return Retry(first_s=(retry_ms - session.clock_ms) / 1_000)
 
