@@ -61,7 +61,6 @@ class Follower(Generic[_Findings]):
         subject: If given, only events about this subject are read.
         starts_now: Whether a new follower skips all earlier events.
         is_discardable: Whether an operator may discard a failed event. Leave it off if events carry restrictions.
-        poll_interval_s: If given, the follower polls for events instead of subscribing to them.
     """
 
     name: str
@@ -80,7 +79,6 @@ class Follower(Generic[_Findings]):
     subject: bytes | None = None
     starts_now: bool = False
     is_discardable: bool = False
-    poll_interval_s: float | None = None
     timeout_s: float = ITEM_TIMEOUT_S
     is_critical: bool = field(default=False, init=False)
 
@@ -93,8 +91,6 @@ class Follower(Generic[_Findings]):
     async def run(self, progress: JobProgress) -> None:
         """Follow the ledger until cancelled. Raises Refused during an outage, and the next call resumes."""
         self._progress = progress
-        if self.poll_interval_s is not None:
-            await periodically(self.poll_interval_s, self.run_once)
         bookmark, cursor = await self._resume()
         async with asyncio.TaskGroup() as group, aclosing(cursor.follow()) as entries:
             group.create_task(periodically(REVISIT_EVERY_S, self._revisit, wait_first=True))
