@@ -115,18 +115,18 @@ async def dispense(demo: Demo, pharmacist: Visitor, prescription: str, name: str
     await demo.log_in(pharmacist, "pharmacist")
 
     async def scan_prescription(code: str, patient_name: str) -> None:
-        await page.keyboard.type(f"consilium:slip/{code}\n")
+        await pharmacist.scan(f"consilium:slip/{code}")
         await page.get_by_label("Pack code").wait_for()
         await expect(page.get_by_text(f"For {patient_name}")).to_be_visible()
 
     await scan_prescription(prescription, name)
-    await page.keyboard.type(f"{pack}\n")  # A scanner types wherever the focus is.
+    await pharmacist.scan(pack)  # A scanner types wherever the focus is.
     await expect(page.get_by_text("1 pack scanned.")).to_be_visible()
     await expect(page.locator("cs-pack-list li")).to_contain_text("Amoxicillin")
     await page.get_by_role("button", name="Remove").click()
     await page.locator("cs-filling summary").click()
     await page.locator("input[name=amount]").focus()
-    await page.keyboard.type(f"{pack}\n")
+    await pharmacist.scan(pack)
     await expect(page.locator("cs-pack-list li")).to_contain_text("Amoxicillin")
     await expect(page.locator("input[name=amount]")).to_have_value("")
     await pharmacist.look("pack-scan")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import time
 from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
@@ -165,6 +166,14 @@ class Visitor:
         if not await self.page.locator("#navigation").is_visible():
             await self.page.get_by_role("button", name="Menu").click()
         await self.page.locator(".side-menu").get_by_role("link", name=entry, exact=True).click()
+
+    async def scan(self, code: str) -> None:
+        """Type a code and Enter as a scanner does. The keys carry one time, so a busy machine adds no pause."""
+        browser, now_s = await self.page.context.new_cdp_session(self.page), time.time()
+        keys = [{"key": character, "text": character} for character in code]
+        for key in (*keys, {"key": "Enter", "text": "\r", "windowsVirtualKeyCode": 13}):
+            await browser.send("Input.dispatchKeyEvent", {"type": "keyDown", "timestamp": now_s, **key})
+        await browser.detach()
 
     async def loaded(self) -> None:
         """Until nothing on the page says that it is busy."""
