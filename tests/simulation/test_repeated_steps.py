@@ -13,8 +13,7 @@ from consilium.applications.devices.workflows.hub import sync_alerts
 from consilium.client.operations.charts import erasure
 from consilium.client.operations.consent import representation
 from consilium.client.operations.identity import managed
-from consilium.client.operations.records import records
-from consilium.client.session import Session
+from consilium.client.operations.records import records, writing
 from consilium.client.wallet import Wallet
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import ERASURES
@@ -23,13 +22,13 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people.protection import PROTECTIONS
 from consilium.contracts.writing.segments import SEGMENT_RECORDS_MAX
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.ingest.queue import pipeline
 from consilium.ingest.queue.api import Change
 from consilium.ingest.review.store import ReviewQueue
-from consilium.ledger.errors import Refused
 from consilium.testkit.contracts import some
-from consilium.testkit.memory.network import staff
+from consilium.testkit.memory.network import network, staff
 from tests.architecture.rules import PROJECT
+from tests.simulation import repeated_application_steps
+from tests.support.lost_answers import LostAnswer, early_and_late
 from tests.support.submitted_operations import submitted_operations
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, observation
@@ -37,55 +36,6 @@ from tests.unit.ingest.sources import NORA, Sources, observation
 pytestmark = pytest.mark.integration
 
 CODE_SYSTEMS = "http://terminology.hl7.org/CodeSystem"
-
-
-class LostAnswer:
-    """Answers the first transaction with an operation with a timeout, although the ledger commits it.
-
-    A late transaction commits only just before the next one, so the repeated step cannot see it beforehand.
-
-    Attributes:
-        successes: The ids of the transactions with the operation that the ledger has accepted.
-    """
-
-    def __init__(self, monkeypatch, operation, is_late):
-        self.successes, self.is_armed, self.has_struck = set(), False, False
-        late_transactions, real_send = [], Session.send
-
-        def has_operation(signed):
-            return self.is_armed and any(step.name == operation for step in signed.value.operations)
-
-        async def commit(session, signed, **options):
-            committed = await real_send(session, signed, **options)
-            if has_operation(signed) and committed.leaf.code == "ok":
-                self.successes.add(signed.id)
-            return committed
-
-        async def send(session, signed, **options):
-            while late_transactions:
-                await commit(session, late_transactions.pop(), certified=True)
-            if self.has_struck or not has_operation(signed):
-                return await commit(session, signed, **options)
-            self.has_struck = True
-            if is_late:
-                late_transactions.append(signed)
-            else:
-                await commit(session, signed, certified=True)
-            raise Refused("rpc.timeout")
-
-        monkeypatch.setattr(Session, "send", send)
-        monkeypatch.setattr(pipeline, "TRY_AGAIN_MS", 10)
-
-    async def repeat(self, step):
-        """Run a job's step twice. Only the timeout may make it fail."""
-        self.is_armed = True
-        had_struck = self.has_struck
-        try:
-            await step()
-        except Refused as refusal:
-            if had_struck or refusal.code != "rpc.timeout":
-                raise
-        await step()
 
 
 async def record(hospital, *changes):
@@ -192,6 +142,12 @@ async def erase_wrong_result(lost_answer, opened, _):
         assert not hospital.road._inbox.due_erasures(2**60)
 
 
+async def invite_hospital(lost_answer, *_):
+    async with network() as care:
+        await lost_answer.repeat(lambda: writing.invite(care.patient, care.west.identity))
+        assert not await writing.lacks_reason(care.patient, care.west.identity, care.petra.identity)
+
+
 async def raise_alert(lost_answer, _, folder):
     rule = "oxygen saturation below 90 % in three readings in a row"
     async with home(folder) as patient_home:
@@ -229,8 +185,10 @@ SCENARIOS = {
     "records.begin_epoch": record_in_erased_category,
     "records.open_compartments": admit_patient,
     "representation.appoint": admit_patient,
+    "writing.order": invite_hospital,
+    **repeated_application_steps.SCENARIOS,
 }
-IDEMPOTENT = {"corrections.correct", "devices.anchor", "managed.protect"}
+IDEMPOTENT = {"corrections.correct", "devices.anchor", "managed.protect", "writing.order"}
 """The ledger accepts a repetition of these operations without a second effect, which their scenarios check."""
 
 _OUTBOX = (
@@ -249,36 +207,39 @@ TESTED_ELSEWHERE = {
     "test_a_failed_attestation_stays_pending_until_the_ledger_has_it",
     "readings.commit": "tests/unit/node/custody/local_reads/test_committer.py::"
     "test_every_log_entry_is_committed_exactly_once",
+    "disclosure.attest": "tests/unit/node/custody/test_release_reporter.py::"
+    "test_a_release_reaches_the_ledger_and_attesting_it_twice_is_harmless",
+    **dict.fromkeys(
+        ("governance.admit", "governance.propose"),
+        "tests/unit/node/membership/invitations/test_handler.py::test_an_admission_resumes_after_a_crash_at_any_step",
+    ),
+    "rewards.confirm": "src/consilium/applications/rewards/tests/test_goals.py::"
+    "test_a_confirmation_that_commits_late_does_not_fail_the_check",
+    **{
+        operation: f"{path}::test_{operation.replace('.', '_')}_takes_effect_once_despite_a_timeout"
+        for operation, path in {
+            "custody.note_removal": "tests/unit/contracts/custody/test_resharing.py",
+            "custody.reshare": "tests/unit/node/custody/test_resharing.py",
+            "emergency.report_overdue": "tests/unit/node/custody/emergency/test_oversight.py",
+            "erasure.destroy_key": "tests/unit/contracts/erasure/test_restoration.py",
+            "erasure.restore": "tests/unit/contracts/erasure/test_restoration.py",
+            "federation.follow": "src/consilium/applications/federation/tests/test_follower.py",
+            "governance.ready": "tests/unit/node/consensus/test_joining.py",
+            "governance.report_evidence": "tests/unit/node/consensus/test_evidence_reporter.py",
+            "governance.returned": "tests/unit/node/consensus/test_restart.py",
+            "rules.equipped": "tests/unit/node/consensus/test_rule_watch.py",
+            "summary.report": "tests/unit/node/custody/emergency/test_oversight.py",
+        }.items()
+    },
 }
 NOT_A_STEP = {
     "access.request": "Each attempt is a read of its own, and the patient sees each one.",
     "devices.plan": "Only a request submits it, through the class that the job also uses.",
     "managed.countersign": "It only accompanies another operation.",
 }
-NOT_YET_TESTED = {
-    *(
-        "custody.note_removal",
-        "custody.reshare",
-        "datasets.earn",
-        "disclosure.attest",
-        "emergency.report_overdue",
-    ),
-    *(
-        "erasure.destroy_key",
-        "erasure.restore",
-        "federation.follow",
-        "governance.admit",
-        "governance.propose",
-    ),
-    *("governance.ready", "governance.report_evidence", "governance.returned", "prescription.cancel"),
-    *("prescription.claim", "prescription.hold", "prescription.release", "prescription.resume"),
-    *("questions.contribute", "questions.decline", "recovery.cancel", "recovery.complete", "rewards.confirm"),
-    *("rules.equipped", "summary.report", "takeover.complete", "writing.order"),
-}
-"""No test loses the answer to these operations. Never add to this set."""
 
 
-@pytest.mark.parametrize("is_late", [False, True], ids=["committed at once", "committed late"])
+@early_and_late
 @pytest.mark.parametrize("operation", SCENARIOS)
 async def test_a_repeated_step_succeeds_without_a_second_effect(
     operation, is_late, opened, tmp_path, monkeypatch
@@ -290,7 +251,7 @@ async def test_a_repeated_step_succeeds_without_a_second_effect(
 
 
 def test_every_operation_of_background_work_is_accounted_for():
-    operations, listed = submitted_operations(), {*SCENARIOS, *TESTED_ELSEWHERE, *NOT_A_STEP, *NOT_YET_TESTED}
+    operations, listed = submitted_operations(), {*SCENARIOS, *TESTED_ELSEWHERE, *NOT_A_STEP}
     assert operations == listed, (
         f"add {sorted(operations - listed)}, and remove {sorted(listed - operations)}"
     )

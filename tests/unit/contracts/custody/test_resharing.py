@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
@@ -14,8 +16,10 @@ from consilium.contracts.people import identity
 from consilium.contracts.records import records, sharings
 from consilium.ledger import codec
 from consilium.ledger.validators import Validator, ValidatorSet
+from consilium.node.custody.resharing.service import Repair
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness
+from tests.support.lost_answers import LostResult, early_and_late
 from tests.unit.contracts.golden_custody_cases import SENSITIVE, resharing_of, retire
 from tests.unit.contracts.golden_erasure_cases import erasing, erasure
 
@@ -155,3 +159,14 @@ def test_an_ended_epoch_is_reshared_only_if_it_has_records(world: ContractHarnes
         world.ok(PETRA, records.BeginEpoch(GENERAL, [w.some_point(f"epoch {number}")], [NORTH.id]))
     alive = [resharing.live_epoch(world.state, GENERAL, number) is not None for number in range(4)]
     assert alive == [True, False, True, False]
+
+
+@early_and_late
+async def test_custody_note_removal_takes_effect_once_despite_a_timeout(world, is_late):
+    removal = retire(world, NORTH)
+    run_validators(world, SECOND, THIRD, FOURTH)
+    submitter = LostResult.on(world, SECOND, is_late)
+    repair = SimpleNamespace(_backlog=SimpleNamespace(removals={removal.key}), _submitter=submitter)
+    for _ in range(2):
+        await Repair._note_removals(repair)
+    assert submitter.codes == ["ok", "custody.not_removed"]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -25,10 +27,14 @@ from consilium.contracts.network import ballot
 from consilium.contracts.records import records, tombstones
 from consilium.contracts.registry import SHARED, Registry
 from consilium.ledger import codec
+from consilium.ledger.errors import Refused
 from consilium.node.custody.holders import HolderLookup
+from consilium.node.custody.lost_erasures.receipts import Receipt
+from consilium.node.custody.lost_erasures.service import LostErasures
 from consilium.node.custody.lost_erasures.view import StateWithErasures
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.support.lost_answers import LostResult, early_and_late
 from tests.unit.contracts.erasure.lost_blocks import lost_branch, receipt_of, set_of
 from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id, holding
 from tests.unit.contracts.records.records_fixtures import beginning
@@ -242,3 +248,35 @@ def test_a_receipt_with_a_damaged_byte_is_refused_and_changes_no_state(world):
 def test_the_rule_needs_the_vote_for_version_7():
     assert "erasure.restore" not in Registry(SHARED[6]).operations
     assert "erasure.restore" in Registry(SHARED[7]).operations
+
+
+async def repeat_in_node(world, submitter, folder, step):
+    """Run a step of a node's job in two rounds, and return the node's service."""
+    chain = SimpleNamespace(state=world.state, tip=world, chain_id=world.chain_id, base=0)
+    unused = dict.fromkeys(("index", "database", "rulebook", "validators"))
+    service = LostErasures(data_dir=folder, chain=chain, submitter=submitter, has_recovered=False, **unused)
+    service._ledger, service._kept_key_ids = SimpleNamespace(records_in=lambda *_: []), {erasure_id()}
+    service._can_restore = lambda: True  # The harness runs the newest rules without a vote.
+    with pytest.raises(Refused, match=r"rpc\.timeout"):
+        await step(service)
+    service._has_met_outage = False
+    await step(service)
+    return service
+
+
+@early_and_late
+async def test_erasure_restore_takes_effect_once_despite_a_timeout(world, tmp_path, is_late):
+    receipt = Receipt.decode(codec.encode(lose(world, (PETRA, erasing()))))
+    submitter = LostResult.on(world, WEST, is_late)
+    service = await repeat_in_node(world, submitter, tmp_path, lambda service: service._restore(receipt))
+    assert (submitter.codes, service._refusals) == (["ok"] + ["erasure.erased"] * is_late, {})
+
+
+@early_and_late
+async def test_erasure_destroy_key_takes_effect_once_despite_a_timeout(world, tmp_path, is_late):
+    restore(world, lose(world, (PETRA, CATEGORY)))
+    submitter = LostResult.on(world, NORTH, is_late)
+    service = await repeat_in_node(
+        world, submitter, tmp_path, lambda service: service._report_unused_key(erasure_id())
+    )
+    assert (submitter.codes, service._kept_key_ids) == (["ok", "erasure.attested_already"], set())

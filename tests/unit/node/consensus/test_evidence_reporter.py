@@ -22,6 +22,7 @@ from consilium.node.consensus.evidence_reporter import (
 from consilium.node.services.submitter import Submitter
 from consilium.testkit.memory.chain import ChainHarness, HostedNode, contradiction, until
 from consilium.testkit.memory.service import running
+from tests.support.lost_answers import LostResult, early_and_late
 
 
 class ScriptedSubmitter:
@@ -182,3 +183,14 @@ async def test_an_equivocation_that_the_replica_detects_reaches_the_ledger() -> 
         telling.cancel()
         with suppress(asyncio.CancelledError):
             await telling
+
+
+@early_and_late
+async def test_governance_report_evidence_takes_effect_once_despite_a_timeout(is_late):
+    harness = ChainHarness(4)
+    submitter = LostResult(
+        lambda report: harness.act(node.executor, harness.wallets[0], report).code, is_late
+    )
+    reporter, node = reporter_of(harness, submitter)
+    await reporter._submit(contradiction(harness, 3, 1))
+    assert submitter.codes == ["ok"] + ["governance.evidence_known"] * is_late

@@ -16,6 +16,7 @@ from consilium.node.consensus import joining as joinings
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.joining import Joining
 from consilium.testkit.memory.chain import ChainHarness, FakeSynchroniser, some, until
+from tests.support.lost_answers import LostResult, early_and_late
 from tests.unit.node.consensus.membership_fixtures import decide
 
 CANDIDATE = SigningKey(some("candidate", 32))
@@ -77,3 +78,18 @@ async def test_a_node_does_not_join_if_its_validator_key_was_approved_for_anothe
     decide(harness, executor, "p", AddValidator(CANDIDATE.public, harness.wallets[1].identity))
     joining = Joining(CANDIDATE, submitter, executor, FakeSynchroniser(), SimpleNamespace())  # type: ignore[arg-type]
     assert not joining._is_candidate()
+
+
+@early_and_late
+async def test_governance_ready_takes_effect_once_despite_a_timeout(is_late):
+    harness = ChainHarness(1)
+    executor = harness.executor()
+    ledger = ActingSubmitter(harness, executor)
+    submitter = LostResult(ledger.submit, is_late, ledger.institution)
+    decide(harness, executor, "p", AddValidator(CANDIDATE.public, ledger.institution))
+    joining = Joining(CANDIDATE, submitter, executor, FakeSynchroniser(), SimpleNamespace(verdict="intact"))
+    task = asyncio.create_task(joining.run())
+    await until(lambda: not joining._is_candidate())
+    await asyncio.sleep(10 * joinings.PAUSE_S)
+    task.cancel()
+    assert (submitter.codes.count("ok"), len(submitter.codes)) == (1, 1 + is_late)

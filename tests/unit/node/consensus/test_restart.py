@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -49,6 +50,7 @@ from consilium.node.consensus.restart import Restart
 from consilium.node.peers.messages import LIMITS, Kind
 from consilium.p2p.frame import Lane
 from consilium.testkit.memory.chain import ChainHarness, HostedNode, until
+from tests.support.lost_answers import LostResult, early_and_late
 
 
 class FakeSubmitter:
@@ -670,3 +672,15 @@ def test_a_non_validator_reports_no_reason_for_abstaining() -> None:
     assert "0 of 3 validators" in restart.status()["silent"]
     restart._validates = False
     assert restart.status() == {"memory": None, "from_height": None, "silent": ""}
+
+
+@early_and_late
+async def test_governance_returned_takes_effect_once_despite_a_timeout(is_late):
+    harness = ChainHarness(4)
+    executor = harness.executor()
+    submitter = LostResult(lambda report: harness.act(executor, harness.wallets[0], report).code, is_late)
+    keys = {validator.institution: validator.key for validator in executor.context.validators.validators}
+    restart = SimpleNamespace(_key=keys[harness.wallets[0].identity], _executor=executor)
+    verdict = SimpleNamespace(top=0, floor=executor.context.height + 3)
+    await Restart._report_lost_vote_log(restart, verdict, submitter)
+    assert submitter.codes == ["ok", "governance.returned_already"]

@@ -12,6 +12,7 @@ from consilium.contracts.network.rules import Equipped, SwitchRules
 from consilium.contracts.registry import Rulebook
 from consilium.node.consensus.rule_watch import SILENT_BEFORE_MS, RuleWatch
 from consilium.testkit.contracts import NORTH, ContractHarness
+from tests.support.lost_answers import LostResult, early_and_late
 from tests.unit.contracts.network.rules_fixtures import KEYS, noting
 from tests.unit.node.consensus.rule_watch_fixtures import Speaker
 
@@ -109,3 +110,12 @@ async def test_another_version_of_the_same_application_does_not_satisfy_an_upgra
     await node.check()
     assert [one.name for one in node.missing] == ["notes"]
     assert "notes" not in node.status()["in_force"]
+
+
+@early_and_late
+async def test_rules_equipped_takes_effect_once_despite_a_timeout(world, is_late):
+    node, _, _ = watch(world, noting(1))
+    node._submitter = submitter = LostResult.on(world, NORTH, is_late)
+    for _ in range(3):
+        await node.check()
+    assert submitter.codes == ["ok"] + ["rules.equipped_already"] * is_late

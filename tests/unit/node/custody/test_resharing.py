@@ -49,6 +49,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.shares import ShareVault, StagedShare
 from consilium.storage.vault.disk import Vault
 from consilium.testkit import contracts as w
+from tests.support.lost_answers import LostResult, early_and_late
 from tests.unit.contracts.golden_erasure_cases import erasing
 
 PLACE = (w.compartment_of(w.PETRA), 0)
@@ -586,3 +587,16 @@ def test_a_full_batch_fits_in_one_operation(threshold: int) -> None:
     terms = resharing.Terms([bytes(16)] * 16, bytes(16), 2**50)
     body = resharing.Reshare(terms, new, [resharing.Confirmation(bytes(16), bytes(32), bytes(64))] * 16)
     assert len(codec.encode(body)) <= 16 * 1024
+
+
+@early_and_late
+async def test_custody_reshare_takes_effect_once_despite_a_timeout(is_late):
+    net = Network(2, 3)
+    submitter = LostResult(net.submit, is_late)
+    net.submit = submitter.submit
+    assert "rpc.timeout" in (await net.reshare()).reason
+    if is_late:  # Otherwise the survey finds that the work is done.
+        await net.reshare()
+    net.finish()
+    assert (submitter.codes.count("ok"), sharings.generation(net.world.state, *PLACE)) == (1, 1)
+    assert net.all_subsets_open()

@@ -20,6 +20,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt_format import NO_CHECKSUM, Receipt, encode_receipt
 from consilium.testkit.contracts import DAY_MS, NORTH, ContractHarness, actor, some
+from tests.support.lost_answers import LostResult, early_and_late
 
 
 @asynccontextmanager
@@ -120,3 +121,17 @@ def test_a_description_file_round_trips_and_an_invalid_one_is_rejected(tmp_path)
         path.write_text(bad)
         with pytest.raises(Refused, match=r"federation\.bad_description"):
             description.read(path)
+
+
+@pytest.mark.integration
+@early_and_late
+async def test_federation_follow_takes_effect_once_despite_a_timeout(is_late):
+    remote = Remote(world := ContractHarness())
+    submitter = LostResult.on(world, NORTH, is_late)
+    context = NodeContext(lambda: world.state, lambda: world.time_ms, submitter.submit)
+    async with served(SimpleNamespace(remote=remote, raw=b"", ahead_ms=0)) as address:
+        world.ok(NORTH, remote.recognising(replace(NETWORK, addresses=[address])))
+        remote.replace_validator(0, "new")
+        assert [problem.code for problem in await follower.run(context)] == ["rpc.timeout"]
+        assert list(await follower.run(context)) == []
+    assert links.LINKS.get(world.state, CHAIN_ID).validators == list(set_of(remote.signers).validators)

@@ -110,7 +110,8 @@ class PharmacyOrders:
             try:
                 await self._release_if_held(slips.read(order.view))
             except Refused as refusal:
-                if refusal.code != contract.UNKNOWN.code:
+                # An earlier attempt may have released it after its timeout.
+                if refusal.code not in (contract.UNKNOWN.code, contract.NOT_THE_HOLDER.code):
                     raise
             await delivery.replace_order(self.store, order, None)
 

@@ -121,7 +121,7 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
     is_approved = proposal.proposer == session.identity and proposal.ready_ms is not None
     if (patient_session := await managed_session(context, patient)) is None:
         if is_approved and key in (await session.identity_of(patient)).keys:
-            await client.cancel(session, patient, key)  # An earlier attempt stopped after the handover.
+            await _withdraw_proposal(session, patient, key)  # An earlier attempt stopped after the handover.
         return
     stored_claim = await _load_claim(session.identity, patient_session, key) if is_approved else ""
     if not stored_claim:
@@ -143,7 +143,15 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
     except Refused as refusal:
         if nature_of(refusal) is not Nature.FINAL or not refusal.code.startswith(FINAL_ERRORS):
             raise
-    await client.cancel(session, patient, key)
+    await _withdraw_proposal(session, patient, key)
+
+
+async def _withdraw_proposal(session: Session, patient: bytes, key: bytes) -> None:
+    try:
+        await client.cancel(session, patient, key)
+    except Refused as refusal:
+        if refusal.code != "recovery.unknown":  # An earlier attempt has committed after its timeout.
+            raise
 
 
 async def has_second_institution(session: Session, approvers: list[bytes]) -> bool:

@@ -19,6 +19,7 @@ from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.custody.emergency.api import Alarms
 from consilium.node.custody.emergency.oversight import CHECKS_PER_CLEANUP, TURN_MS, Oversight
 from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, WEST, Actor
+from tests.support.lost_answers import LostResult, early_and_late
 from tests.unit.contracts import care, summarising
 from tests.unit.node.summarised import Tip, Ward
 
@@ -180,3 +181,22 @@ async def test_a_periodic_check_deletes_withdrawn_summaries(ward: Ward, tmp_path
     for _ in range(CHECKS_PER_CLEANUP + 1):
         await watching.check()
     assert list((tmp_path / "summaries").iterdir()) == []
+
+
+@early_and_late
+async def test_emergency_report_overdue_takes_effect_once_despite_a_timeout(ward, is_late):
+    ward.world.ok(DORA, care.declaring(ward.world))
+    ward.world.time_ms += settings.DEFAULTS.review_ms + len(VALIDATORS.validators) * TURN_MS
+    watching = oversight(ward, submitter := LostResult.on(ward.world, NORTH, is_late))
+    await look(watching)
+    assert (await look(watching)).institutions[0].reported == 1
+    assert submitter.codes == ["ok"] + ["emergency.reported_already"] * is_late
+
+
+@early_and_late
+async def test_summary_report_takes_effect_once_despite_a_timeout(ward, is_late):
+    watching = oversight(ward, submitter := LostResult.on(ward.world, SOUTH, is_late), KEYS[1])
+    ward.world.time_ms = ward.open().entry.opened_ms + 1_000
+    ward.world.block([])
+    assert (await look(watching)).unreported == 0
+    assert submitter.codes == ["ok"] + ["summary.out_of_order"] * is_late
