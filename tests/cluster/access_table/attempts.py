@@ -88,6 +88,13 @@ def gateway_read(resource_type, label):
     return read
 
 
+def read_by_id(resource_type, label):
+    async def read(hospital, actor, patient):
+        return accepted(await actor.http.get(f"/fhir/{resource_type}/{patient.records[label].hex()}"))
+
+    return read
+
+
 def direct_read(text):
     async def read(hospital, actor, patient):
         purpose = "TREAT" if actor.name in STAFF else "PATRQT"
@@ -136,6 +143,8 @@ ATTEMPTS |= {
     "Read allergies at the gateway": gateway_read("AllergyIntolerance", "allergy"),
     "Read a general diagnosis at the gateway": gateway_read("Condition", "asthma"),
     "Read an HIV diagnosis at the gateway": gateway_read("Condition", "hiv"),
+    "Read a general diagnosis by its ID": read_by_id("Condition", "asthma"),
+    "Read an HIV diagnosis by its ID": read_by_id("Condition", "hiv"),
     "Read an ordinary letter at the gateway": gateway_read("DocumentReference", "ordinary letter"),
     "Read a letter about HIV at the gateway": gateway_read("DocumentReference", "hiv letter"),
     "Retrieve an ordinary study by DICOMweb": page_at(

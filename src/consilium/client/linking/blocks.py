@@ -10,6 +10,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.linking.denials import copies_in
 from consilium.client.linking.document import Link
 from consilium.client.linking.person import AccountGraph
 from consilium.client.session import Session
@@ -62,6 +63,15 @@ def blocked_extent(
             return Extent.ALL
         return Extent.SENSITIVE if compartments else Extent.NONE
 
+    def awaits_copy(account: bytes, link: Link) -> bool:
+        """Return whether the linked account has a denial of its own that is newer than the link and every copy."""
+        copied_ms = [copy.granted_ms for copy in copies_in(state, link.end_in(patient))]
+        their_copies = copies_in(state, link.end_in(account))
+        return any(
+            denial.granted_ms > max([link.time_ms, *copied_ms]) and denial not in their_copies
+            for denial in denials_naming(state, blocked_party, account)
+        )
+
     extent = Extent.NONE
     for account, link in graph.other_accounts(patient).items():
         if link is None:
@@ -72,7 +82,7 @@ def blocked_extent(
         ):
             linked_extent = extent_in(account)
             # A copy in this account names the exact categories, so it replaces the estimate.
-            if linked_extent == Extent.ALL or not extent_in(patient):
+            if linked_extent == Extent.ALL or not extent_in(patient) or awaits_copy(account, link):
                 extent = max(extent, linked_extent)
     if not extent:
         return extent

@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from consilium.contracts.access.consent import (
+    CONSENTS,
     DENY,
     EVERYBODY,
     PERMIT,
@@ -28,10 +29,17 @@ from consilium.contracts.access.consent import (
 )
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.conditions import PROVISIONS_MAX
+from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import PARENT, PURPOSES, with_ancestors
 from consilium.ledger.codec import UINT_MAX
+from consilium.ledger.crypto import Tag
+from consilium.ledger.state import StateReader
 
 EVERY_PURPOSE: Final = frozenset(PURPOSES)
+COPIES_MAX: Final = 4_096
+"""The lifetime limit of denials copied from one account to another."""
+_NUMBER_BYTES: Final = 2
+_COPY: Final = Tag("consilium/copied-denial/2")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +60,22 @@ ActorsOverlap = Callable[[bytes, bytes], bool]
 """A predicate for whether two actor ids can cover the same reader."""
 CompartmentMapper = Callable[[Sequence[bytes] | None], frozenset[bytes]]
 """A function that maps a provision's compartments (None for all) to those of the target account."""
+
+
+def encoded(copy_number: int) -> bytes:
+    """Return the bytes from which a copy's id is derived."""
+    return copy_number.to_bytes(_NUMBER_BYTES, "big")
+
+
+def copy_id(end: bytes, encoded_number: bytes) -> bytes:
+    """Return the id of a denial that was copied to the account whose half of the link has this `end`."""
+    return _COPY.digest(end, encoded_number)[:ID_BYTES]
+
+
+def copies_in(state: StateReader, end: bytes | None) -> list[Consent]:
+    """Return the denials that have ever been copied to the account with this `end`."""
+    consents = (CONSENTS.get(state, copy_id(end, encoded(number))) for number in range(COPIES_MAX) if end)
+    return list(filter(None, itertools.takewhile(bool, consents)))
 
 
 def covered(purposes: Iterable[str] | None) -> frozenset[str]:

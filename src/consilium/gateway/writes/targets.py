@@ -21,7 +21,7 @@ from consilium.contracts.people import identity
 from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.wards.members import KnownPatients, Person
 from consilium.gateway.charts.assembly import placeholder_patient
-from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.chart import Entry, OpenChart, keep_open
 from consilium.gateway.charts.locating import not_found_error, open_by_resource_ids, patient_of_record
 from consilium.gateway.charts.merged import as_one_chart, other_accounts, shown_under, with_other_accounts
 from consilium.gateway.charts.shared import opened_anywhere
@@ -86,10 +86,24 @@ class TargetFinder:
             return None
         if resource_type == "Patient" and resource_id == patient.hex():
             return await self.person(requester, patient)
-        newest_version = await self._pending_writes.newest(requester, patient, resource_type, resource_id)
-        if newest_version is None and not own_resources:
+        if own_resources:
+            return await self._pending_writes.newest(requester, patient, resource_type, resource_id)
+        # An open chart would tell the requester whose record a forbidden id names.
+        version = await self._pending_writes.newest(
+            requester.for_locating(), patient, resource_type, resource_id
+        )
+        if version is None or await self._is_denied_elsewhere(requester, version):
             raise not_found_error(resource_type, resource_id)
-        return newest_version
+        await keep_open(self._pending_writes.charts, requester, patient)
+        return version
+
+    async def _is_denied_elsewhere(self, requester: FhirRequester, version: CurrentVersion) -> bool:
+        """Return whether a block in another of the patient's accounts covers a record, which the ledger still opens."""
+        return (
+            version.accepted is None
+            and bool(await other_accounts(self._gate, requester, version.patient))
+            and await self._gate.is_record_denied(requester, version.patient, version.entry.record)
+        )
 
     async def _patient_of(
         self, requester: FhirRequester, resource_type: str, resource_id: str
@@ -299,9 +313,11 @@ class TargetFinder:
             open_charts = await open_by_resource_ids(
                 charts, self._gate, requester, resource_ids_of(query)
             ) or await opened_anywhere(self._pending_writes.charts, requester)
-        elif query.type != "Patient":
+        else:
             open_charts = [
-                await as_one_chart(await with_other_accounts(charts, self._gate, requester, chart))
+                chart
+                if query.type == "Patient"
+                else await as_one_chart(await with_other_accounts(charts, self._gate, requester, chart))
                 for chart in open_charts
                 if not await self._gate.is_blocked_elsewhere(requester, chart.patient)
             ]

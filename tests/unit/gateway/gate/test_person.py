@@ -1,5 +1,6 @@
 """Blocks and deaths reach all of a person's accounts, for as long as her merges and links are in effect."""
 
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -7,10 +8,12 @@ import pytest
 
 from consilium.appkit import deaths
 from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.charts import erasure, linking
+from consilium.client.linking.blocks import Extent, blocked_extent
+from consilium.client.operations.charts import erasure, linked_denials, linking
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.contracts.access.consent import Provision
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.database import account_links, people, staff_merges
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
@@ -83,6 +86,29 @@ async def test_a_block_crosses_a_link_and_a_merge_until_the_link_is_withdrawn(ac
         assert people.person_in(transaction, accounts.own).linked == ()
         account_links.save(transaction, accounts.link, is_active=True)  # A restore brings the old rows back.
     assert (await gate.person(accounts.own)).linked == ()
+
+
+async def test_a_denial_of_another_category_counts_until_the_patient_has_copied_it(accounts, database):
+    care, lee, wallets = accounts.care, wallet_of("lee").identity, (accounts.duplicate, accounts.distant)
+    for position, wallet in enumerate(wallets):
+        await care.tick()
+        class_map = await records.class_map_from(care.north, wallet)
+        category = [entry for entry in class_map.entries if entry.class_code != GENERAL][position]
+        denial = Provision(0, "deny", [lee], None, [category.compartment], 0, 2**48, False)
+        await consent.grant_provisions(care.session(wallet), [denial])
+
+    async def extents():
+        await care.tick()
+        graph = await people.People(care.north, database).graph([accounts.own])
+        extent_in = partial(blocked_extent, lee, graph, lee, "TREAT")
+        state, time_ms = care.node.executor.store.state, care.node.clock.now_ms()
+        return [extent_in(wallet.identity, time_ms, state) for wallet in wallets]
+
+    assert await extents() == [Extent.SENSITIVE] * 2
+    for wallet, other in (wallets, reversed(wallets)):
+        await linked_denials.keep_up(care.session(wallet), other.identity, other)
+        await care.tick()
+    assert await extents() == [Extent.NONE] * 2
 
 
 async def test_a_death_counts_in_a_linked_account_until_the_link_is_withdrawn(

@@ -161,6 +161,25 @@ async def test_a_forbidden_id_in_a_readable_chart_looks_unknown(clinic, is_stric
     assert ("8867-4" in later_body) == (not is_strict)
 
 
+@pytest.mark.parametrize("blocking_account", ["kept", "retired"])
+async def test_a_write_to_a_forbidden_id_changes_nothing_and_leaves_no_chart_open(clinic, blocking_account):
+    desk = clinic.desk
+    await record_pulse(clinic, clinic.kept)
+    await clinic.write(clinic.kept, "Condition", HIV)
+    (condition,) = await desk.search(f"Condition?patient={clinic.kept}")
+    author = desk.endpoint.askers.one
+    await clinic.merge()
+    await clinic.block(
+        getattr(clinic, blocking_account), await clinic.log_in_as_lee(), is_sensitive_only=True
+    )
+    desk.writes.charts.close_all()
+    answers = [await desk.endpoint.ask("DELETE", f"Condition/{one}") for one in (condition["id"], "ab" * 16)]
+    assert desk.writes.charts.opened(desk.endpoint.askers.one) == []
+    desk.endpoint.askers.one = author
+    assert await desk.search(f"Condition?patient={clinic.kept}") == [condition]
+    assert answers[0][0].status == answers[1][0].status
+
+
 async def test_a_deleted_id_looks_unknown_to_a_clinician_who_is_blocked_in_the_other_account(clinic):
     desk, record_id = clinic.desk, await record_pulse(clinic, clinic.kept)
     await desk.send("DELETE", f"Observation/{record_id}", None, 204)
@@ -238,6 +257,11 @@ async def test_a_clinician_who_is_blocked_in_the_other_account_cannot_probe_the_
     body = json.dumps(pulse(f"Patient/{patient}", 70)).encode()
     response, _ = await desk.endpoint.ask("POST", "Observation", headers, body)
     assert response.status == 201
+    headers["If-None-Exist"], body = (
+        f"_id={patient}&birthdate=gt1900",
+        json.dumps(person("new", "400")).encode(),
+    )
+    assert (await desk.endpoint.ask("POST", "Patient", headers, body))[0].status == 201
 
 
 async def test_only_a_permitted_id_opens_its_chart_for_the_other_gateways(clinic):

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.linking import denials
@@ -29,20 +28,13 @@ from consilium.client.wallet.derived_ids import legacy_shared_id
 from consilium.contracts.access import consent, delegation, treatment
 from consilium.contracts.access.consent import EVERYBODY, Consent, Provision
 from consilium.contracts.kernel import settings
-from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.people import identity, preferences, representation
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.state import StateReader
-
-COPIES_MAX: Final = 4_096
-"""The lifetime limit of denials copied from one account to another."""
-_NUMBER_BYTES: Final = 2
-_COPY: Final = Tag("consilium/copied-denial/2")
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,13 +237,9 @@ async def _read_other_end(session: Session, linked: LinkedAccount) -> bytes | No
     return None
 
 
-def _copy_id(end: bytes, encoded_number: bytes) -> bytes:
-    return _COPY.digest(end, encoded_number)[:ID_BYTES]
-
-
 async def _unused_ids(session: Session, end: bytes, count: int) -> list[bytes]:
-    first_number = len(await _used_ids(session, partial(_copy_id, end)))
-    return [_copy_id(end, (first_number + index).to_bytes(_NUMBER_BYTES, "big")) for index in range(count)]
+    first_number = len(await _used_ids(session, partial(denials.copy_id, end)))
+    return [denials.copy_id(end, denials.encoded(first_number + index)) for index in range(count)]
 
 
 async def _copy_ids(
@@ -266,15 +254,15 @@ async def _copy_ids(
         session, partial(legacy_shared_id, session.wallet, other_first_key, "copied denial", account_id)
     )
     for end in dict.fromkeys(ends):
-        copy_ids += await _used_ids(session, partial(_copy_id, end))
+        copy_ids += await _used_ids(session, partial(denials.copy_id, end))
     return copy_ids
 
 
 async def _used_ids(session: Session, derive_id: Callable[[bytes], bytes]) -> list[bytes]:
     """Return the ids of a numbered series of consents, up to the first that the ledger does not have."""
     copy_ids: list[bytes] = []
-    while len(copy_ids) < COPIES_MAX:
-        copy_id = derive_id(len(copy_ids).to_bytes(_NUMBER_BYTES, "big"))
+    while len(copy_ids) < denials.COPIES_MAX:
+        copy_id = derive_id(denials.encoded(len(copy_ids)))
         if await session.state(consent.CONSENTS, copy_id) is None:
             break
         copy_ids.append(copy_id)
