@@ -188,6 +188,8 @@ class _ConsentHandlers:
     async def _event(self, requester: FhirRequester, event_id: str) -> tuple[Entry, Line]:
         if self._accountings.find(requester, event_id) is None:
             await opened_anywhere(self._shared_accountings, requester, containing(accounting.TYPE, event_id))
+        if self._accountings.find(requester, event_id) is None and requester.patient is not None:
+            await self._shared_accountings.open(requester, requester.patient)
         if (entry_and_line := self._accountings.find(requester, event_id)) is None:
             raise _not_cached_error()
         declare_entry(entry_and_line[0])

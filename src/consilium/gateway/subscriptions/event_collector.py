@@ -152,8 +152,8 @@ class EventCollector:
                 covered_patients = requests.patients(subscription.asked, subscription.who.patient, self._base)
                 if covered_patients is None or patient in covered_patients:
                     subscription_ids.append(subscription.id)
-                # A consent and a launch belong to one account, but any other filter names the person.
-                elif subscription.who.patient is None and subscription.asked.topic != topics.CONSENT.url:
+                # A consent belongs to one account, but any other filter and a launch name the person.
+                elif subscription.asked.topic != topics.CONSENT.url:
                     accounts = accounts or await self._list_filters.accounts_of(patient)
                     if not covered_patients.isdisjoint(accounts):
                         subscription_ids.append(subscription.id)

@@ -51,7 +51,12 @@ class EventEvaluator:
     async def requester_for(self, subscription: Subscription, requester: FhirRequester) -> FhirRequester:
         """Return a reauthorised subscriber with the subscription's purpose and patient, and their present roles."""
         requester = replace(requester, subscription_reason=self.reason_of(subscription))
-        return await self._gate.with_roles(automated_requester(requester, subscription.who))
+        requester = await self._gate.with_roles(automated_requester(requester, subscription.who))
+        if requester.patient is None:
+            return requester
+        # An outage must raise its error here, because an event of an account that the launch lacks is dropped.
+        accounts = await other_accounts(self._gate, requester, requester.patient)
+        return replace(requester, other_accounts=frozenset(accounts))
 
     def reason_of(self, subscription: Subscription) -> str:
         """Return the reason for a subscription's reads in strict mode, or else an empty string.

@@ -159,6 +159,11 @@ async def test_only_the_patient_and_auditors_can_read_the_accounting(endpoint: E
     await endpoint.ask("GET", f"AuditEvent/{second['id']}", 404)
     await endpoint.ask("GET", f"AuditEvent/{second['id']}", token="petra")
 
+    # A token for one patient needs no earlier search.
+    endpoint.accountings.close_others()
+    endpoint.askers["petra"] = FhirRequester(care.patient, patient=care.petra.identity)
+    assert await endpoint.ask("GET", f"AuditEvent/{second['id']}", token="petra") == second
+
 
 async def test_break_glass_needs_two_signers_and_the_purpose_header(endpoint: Endpoint) -> None:
     care, patient = endpoint.care, endpoint.care.petra.identity

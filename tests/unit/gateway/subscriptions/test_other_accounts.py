@@ -16,8 +16,8 @@ SURVIVOR, RETIRED = b"s" * 16, b"r" * 16
 
 @pytest.mark.parametrize(
     ("accounts", "launch_patient", "is_notified"),
-    [((RETIRED, SURVIVOR), None, True), ((RETIRED,), None, False), ((RETIRED, SURVIVOR), SURVIVOR, False)],
-    ids=["merged", "undone", "patient's application"],
+    [((RETIRED, SURVIVOR), None, True), ((RETIRED,), None, False), ((RETIRED, SURVIVOR), SURVIVOR, True)],
+    ids=["merged", "undone", "launched"],
 )
 async def test_a_filter_names_the_person(monkeypatch, accounts, launch_patient, is_notified):
     monkeypatch.setattr(requests, "patients", lambda *_: frozenset({SURVIVOR}))
@@ -33,7 +33,5 @@ async def test_a_filter_names_the_person(monkeypatch, accounts, launch_patient, 
     task = {"resourceType": "Task", "for": {"reference": f"Patient/{RETIRED.hex()}"}}
     chart = OpenChart(RETIRED, [Entry("Task", "alert", "1", task, b"", b"", b"", 0, patient=RETIRED)], 0)
     evaluator = EventEvaluator(None, {}, "", int, Mock(person=AsyncMock(return_value=Person(accounts, ()))))
-    (entry,) = await evaluator._under_named_account(
-        subscription, Mock(is_patient_app=bool(launch_patient)), chart
-    )
+    (entry,) = await evaluator._under_named_account(subscription, Mock(is_patient_app=False), chart)
     assert (entry.resource["for"]["reference"] == f"Patient/{SURVIVOR.hex()}") == is_notified
