@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from pathlib import Path
 from threading import Event, Thread
 from typing import Final
 from weakref import ref
 
-from consilium.client.wallet import Wallet
+from consilium.client import wallet as wallets
+from consilium.client.wallet import HeldWallet, Wallet
 from consilium.config import institution_wallet
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import FileVersion, change_marker
 
 _command_ended: Final[ContextVar[Event | None]] = ContextVar("command_ended", default=None)
 
@@ -32,6 +36,23 @@ class _CommandWallet(InstitutionWallet):
 
     def _report_new_key(self) -> None:
         """Say nothing, because the command continues as before."""
+
+
+class _FileWallet(HeldWallet):
+    """An institution's wallet that a command has opened by its path."""
+
+    __slots__ = ("__weakref__", "_marker", "_passphrase", "_path", "is_following")
+
+    def __init__(self, path: Path, passphrase: str, wallet: Wallet, marker: FileVersion) -> None:
+        super().__init__(wallet)
+        self._path, self._passphrase, self._marker, self.is_following = path, passphrase, marker, True
+
+    def reload_if_changed(self) -> None:
+        """Try each version of the file once. If it cannot be opened, the old keys remain."""
+        with suppress(OSError, Refused):
+            if self.is_following and (marker := change_marker(self._path)) != self._marker:
+                self._marker = marker
+                self.adopt_keys(wallets.load(self._path, self._passphrase))
 
 
 @contextmanager
@@ -55,7 +76,25 @@ def open_for_command(config: Config, prompt: Callable[[], str]) -> Wallet:
     return wallet
 
 
-def _follow(get_wallet: Callable[[], InstitutionWallet | None], command_ended: Event) -> None:
+def open_file_for_command(path: Path, passphrase: str) -> tuple[Wallet, Callable[[Wallet, Wallet], object]]:
+    """Open a wallet's file, and also return a function that saves the changes from one state to another.
+
+    Inside `following_key_changes`, an institution's wallet reloads itself until the command saves a change of its own.
+    """
+    marker, wallet = change_marker(path), wallets.load(path, passphrase)
+    if (command_ended := _command_ended.get()) is not None and wallet.role == "institution":
+        wallet = _FileWallet(path, passphrase, wallet, marker)
+        Thread(target=_follow, args=(ref(wallet), command_ended), name="wallet", daemon=True).start()
+
+    def save_change(old_wallet: Wallet, new_wallet: Wallet) -> object:
+        if isinstance(wallet, _FileWallet):
+            wallet.is_following = False
+        return wallets.save_change(old_wallet, new_wallet, path, passphrase)
+
+    return wallet, save_change
+
+
+def _follow(get_wallet: Callable[[], InstitutionWallet | _FileWallet | None], command_ended: Event) -> None:
     """Reload a wallet until the command ends or no longer holds it."""
     while not command_ended.wait(institution_wallet.POLL_INTERVAL_S) and (wallet := get_wallet()) is not None:
         wallet.reload_if_changed()

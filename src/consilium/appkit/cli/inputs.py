@@ -23,12 +23,12 @@ from consilium.appkit.cli.managed_wallets import (
     open_managed_wallets,
 )
 from consilium.appkit.cli.timestamps import when as when
-from consilium.client import wallet as wallets
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.did import (
     KeyKind,
     parse_did,
 )
+from consilium.config.command_wallets import open_file_for_command
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.database.wallet_folder import ACCOUNT_PREFIX, PASSPHRASE_FILE, WALLET_NAME
@@ -301,9 +301,7 @@ def open_wallet_to_change(
     passphrase_text = external_passphrase(wallet_file) or passphrase(
         folder_passphrase_file if is_managed else passphrase_file, str(wallet_file)
     )
-    return wallets.load(wallet_file, passphrase_text), lambda old_wallet, new_wallet: wallets.save_change(
-        old_wallet, new_wallet, wallet_file, passphrase_text
-    )
+    return open_file_for_command(wallet_file, passphrase_text)
 
 
 def find_wallet(path: Path) -> Path:

@@ -146,7 +146,8 @@ async def test_signing_key_rotation_completes_after_repeated_interruptions(
             )
 
 
-async def test_a_running_command_signs_with_the_new_key(folder: NodeFolder) -> None:
+@pytest.mark.parametrize("names_wallet", [False, True])
+async def test_a_running_command_signs_with_the_new_key(folder: NodeFolder, names_wallet) -> None:
     app, is_running, is_replaced = typer.Typer(), threading.Event(), threading.Event()
 
     @app.command()
@@ -164,6 +165,9 @@ async def test_a_running_command_signs_with_the_new_key(folder: NodeFolder) -> N
 
     async with started(folder) as (_, rpc):
         arguments = ["--node", str(folder.path), "--long"]
+        if names_wallet:
+            arguments += ["--wallet", str(folder.path / "institution.wallet")]
+            arguments += ["--passphrase-file", str(folder.path / cluster.PASSPHRASE_FILE)]
         command = asyncio.create_task(asyncio.to_thread(CliRunner().invoke, app, arguments, obj=target))
         assert await asyncio.to_thread(is_running.wait, 60), (await command).output
         new_key = await replace(folder, rpc)
