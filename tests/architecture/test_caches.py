@@ -40,11 +40,6 @@ EXCEPTIONS = {
     ),
 }
 
-NOT_YET_CONVERTED = {
-    "gateway/writes/store.py",
-}
-"""These are caches that should use `runtime.cache`. Do not add to this set."""
-
 
 def _files_with(pattern: str) -> set[str]:
     return {path.relative_to(PACKAGE).as_posix() for path in files_matching(pattern)}
@@ -65,7 +60,7 @@ def test_the_check_recognises_an_eviction(source: str) -> None:
 
 
 def test_only_the_listed_files_evict_by_hand() -> None:
-    listed_files = {name for names in EXCEPTIONS.values() for name in names} | NOT_YET_CONVERTED
+    listed_files = {name for names in EXCEPTIONS.values() for name in names}
     assert _files_with(EVICTION) == listed_files, (
         "Use `runtime.cache`, and remove converted files from the lists."
     )

@@ -40,7 +40,19 @@ class BoundedCache(LRUCache[_K, _V]):
 
 
 class ExpiringCache(TTLCache[_K, _V]):
-    """A mapping of at most `entries_max` entries, each of which expires `life_s` after it was last stored."""
+    """A `BoundedCache` in which each entry also expires `life_s` after it was last stored."""
 
-    def __init__(self, entries_max: int, life_s: float, clock_s: Callable[[], float] = monotonic_s) -> None:
-        super().__init__(entries_max, life_s, clock_s)
+    def __init__(
+        self,
+        size_max: int,
+        life_s: float,
+        clock_s: Callable[[], float] = monotonic_s,
+        size_of: Callable[[_V], int] | None = None,
+    ) -> None:
+        super().__init__(size_max, life_s, clock_s, size_of)
+
+    def __setitem__(self, key: _K, value: _V) -> None:
+        if self.getsizeof(value) <= self.maxsize:
+            super().__setitem__(key, value)
+        else:
+            self.pop(key, None)

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import hashlib
 import threading
-from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -19,6 +18,7 @@ from consilium.gateway.core.requester import sender_of
 from consilium.gateway.shared import rows
 from consilium.gateway.writes.schema import NAMES, SCHEMA, VERSIONS
 from consilium.ingest.validation.sender_addresses import sender_base
+from consilium.runtime.cache import ExpiringCache
 
 RETENTION_MS: Final = 5 * 60 * 1_000
 """How long an accepted version is kept. The time starts again if the version is still not on the ledger."""
@@ -166,9 +166,10 @@ class WriteStore:
         database.prepare(SCHEMA)
         database.prepare(chart_entries.SCHEMA)
         self.database: Final = database
-        self._cache: OrderedDict[bytes, AcceptedVersion] = OrderedDict()
+        self._cache = ExpiringCache[bytes, AcceptedVersion](
+            CACHED_BYTES_MAX, RETENTION_MS / 1_000, size_of=_size
+        )
         """Decrypted versions. A row's key depends on its batch, so its value never changes."""
-        self._cached_bytes = 0
         self._cache_lock = threading.Lock()
 
     def save(self, effects: Sequence[WriteEffects]) -> None:
@@ -357,7 +358,7 @@ class WriteStore:
             )
         with self._cache_lock:
             for version in settled_versions:
-                self._uncache(self._version(version))
+                self._cache.pop(self._version(version), None)
 
     def erase_versions(self, patient: bytes, is_erased: Callable[[bytes], bool]) -> None:
         """Delete the copies of a patient's erased records. `is_erased` takes a record's id."""
@@ -374,8 +375,9 @@ class WriteStore:
         self, query: sa.Executable, query_parameter: bytes | int, skipped_keys: frozenset[bytes] = frozenset()
     ) -> dict[bytes, AcceptedVersion | None]:
         with self.database.read() as transaction:
-            keys = transaction.execute(query, {"of": query_parameter}).scalars()
-            versions_by_key = {key: self._cache.get(key) for key in keys.all() if key not in skipped_keys}
+            keys = transaction.execute(query, {"of": query_parameter}).scalars().all()
+            with self._cache_lock:
+                versions_by_key = {key: self._cache.get(key) for key in keys if key not in skipped_keys}
             for key_batch in rows.batches(
                 [key for key, cached_version in versions_by_key.items() if cached_version is None]
             ):
@@ -393,19 +395,8 @@ class WriteStore:
 
     def _add_to_cache(self, key: bytes, version: AcceptedVersion) -> AcceptedVersion:
         with self._cache_lock:
-            self._uncache(key)
             self._cache[key] = version
-            self._cached_bytes += _size(version)
-            oldest_ms = version.accepted_ms - RETENTION_MS  # Another gateway may have deleted such rows.
-            while self._cached_bytes > CACHED_BYTES_MAX or (
-                self._cache and next(iter(self._cache.values())).accepted_ms < oldest_ms
-            ):
-                self._uncache(next(iter(self._cache)))
         return version
-
-    def _uncache(self, key: bytes) -> None:
-        if (evicted_version := self._cache.pop(key, None)) is not None:
-            self._cached_bytes -= _size(evicted_version)
 
     def _version_row(self, transaction: DatabaseTransaction, version: AcceptedVersion) -> dict[str, Any]:
         patient_ref = self.database.patient_ref(version.patient)

@@ -21,6 +21,7 @@ from nacl.pwhash import argon2id
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.local_client import LocalClient
 from consilium.client.wallet.file import LOCAL_COST
+from consilium.node.portal import pages
 from consilium.node.stores import housekeeping
 from consilium.runtime.net.listener import PortListener
 from consilium.testkit.simulation.loop import SimulatedLoop, accept_connections, open_port, submit_inline
@@ -41,6 +42,7 @@ REPLACED: Final = {
     "Key stretching and RSA keys": "A low cost, and reused keys",
     "Garbage collection": "One collection after each round of actions",
     "Free disk space": "A constant. A full disk refuses writes without a warning.",
+    "The portal's files": "Absent, whether or not this checkout has built them",
     "Logging": "A list of warnings and errors, which the run checks",
 }
 """The replacement for each real component. A test compares this table with docs/internals/simulation.md."""
@@ -74,6 +76,7 @@ def replaced(loop: SimulatedLoop, key_seed: str, *, uses_http: bool = True) -> I
         (aiohttp.connector, "monotonic", loop.time),
         (os, "statvfs", lambda path: FILE_SYSTEM),
         (housekeeping, "folder_bytes", lambda path: 0),  # LevelDB compacts in a real thread.
+        (pages, "is_built", lambda *folder: False),  # A node's status names the portal if it is built.
         (argon2id, "kdf", _derive_key_cheaply),
         (asyncio, "wrap_future", loop.wrap_future),
         (ThreadPoolExecutor, "submit", submit_inline),

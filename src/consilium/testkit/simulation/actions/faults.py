@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final, Self
 
+from consilium.testkit.simulation.caches import empty_caches
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
@@ -74,7 +75,7 @@ class Restart(Action, frozen=True):
 
 
 class RestartGateway(Action, frozen=True):
-    """{member} restarts its gateway, which forgets everything that it has cached."""
+    """Every process empties its caches, and {member} restarts its gateway."""
 
     weight = 2
     is_interruptible = False
@@ -88,6 +89,7 @@ class RestartGateway(Action, frozen=True):
     async def run(self, world: World) -> None:
         institution = world.institution(self.member)
         require(not world.network.faults and institution.has_gateway)
+        empty_caches()
         await institution.restart_gateway()
 
 
