@@ -6,6 +6,7 @@ import itertools
 import json
 import re
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -18,8 +19,9 @@ from consilium.database.managed_wallets import ManagedWallets
 from consilium.formats.person_matching import traits
 from consilium.formats.person_matching.check import check_identity
 from consilium.gateway.bulk.match.local_match import find_local
+from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.ingest.importer import import_bundle
-from consilium.ingest.matching import duplicates
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.legacy_traits import decode, encode
 from consilium.ingest.matching.tables import PAIRS
 from consilium.ingest.review.store import ReviewQueue
@@ -325,6 +327,6 @@ async def test_a_duplicate_from_every_way_in_reaches_the_worklist(sources, regis
     for number in ("200", "201"):
         await register(sources, registration, who, number)
     await sources.drain()
-    assert duplicates.check_some(sources.database)
+    await IndexBackfill(IntakeJournal(sources.database), Mock(clock_ms=0)).find_duplicates()
     with sources.database.read() as transaction:
         assert transaction.execute(sa.select(PAIRS.c.state)).scalars().all() == ["probable"] * 2

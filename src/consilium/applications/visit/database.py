@@ -77,9 +77,10 @@ def delete(transaction: DatabaseTransaction, visit_id: bytes) -> None:
     transaction.execute(APPOINTMENTS.delete().where(APPOINTMENTS.c.visit == _key(transaction, visit_id)))
 
 
-def expire(transaction: DatabaseTransaction, now_ms: int) -> None:
-    """Delete the appointments whose last day has passed."""
-    transaction.execute(APPOINTMENTS.delete().where(APPOINTMENTS.c.last_day < now_ms // DAY_MS))
+def expire(transaction: DatabaseTransaction, now_ms: int, kept_statuses: Collection[str] = ()) -> None:
+    """Delete the appointments whose last day has passed, unless they have one of `kept_statuses`."""
+    is_kept = APPOINTMENTS.c.status.in_(kept_statuses)
+    transaction.execute(APPOINTMENTS.delete().where(APPOINTMENTS.c.last_day < now_ms // DAY_MS, ~is_kept))
 
 
 def _key(transaction: DatabaseTransaction, visit_id: bytes) -> bytes:

@@ -25,11 +25,18 @@ _Item = TypeVar("_Item")
 _FAILURES: Final = sa.select(ITEMS.c.item, ITEMS.c.due_ms, ITEMS.c.is_discarded).where(
     ITEMS.c.job == sa.bindparam("of_job")
 )
+_COUNT: Final = sa.select(sa.func.count()).select_from(_FAILURES.limit(FAILURES_COUNTED_MAX).subquery())
 
 
 async def failure_count(database: Database, job: str) -> int:
     """Return how many items have failed. A job adds this to its page size, so that they cannot starve the others."""
-    return min(len(await database.query(_read_failures, database, job)), FAILURES_COUNTED_MAX)
+
+    def count() -> int:
+        database.prepare(failed_items.SCHEMA)
+        with database.read() as transaction:
+            return int(transaction.execute(_COUNT, {"of_job": job}).scalar_one())
+
+    return await database.query(count)
 
 
 async def forget_failures(database: Database, job: str) -> None:

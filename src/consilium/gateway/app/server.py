@@ -57,7 +57,12 @@ from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.ihe import cross_reference
-from consilium.gateway.ihe.backfill import DUPLICATES_INTERVAL_S, JOB as BACKFILL_JOB, IndexBackfill
+from consilium.gateway.ihe.backfill import (
+    DUPLICATES_INTERVAL_S,
+    DUPLICATES_JOB,
+    JOB as BACKFILL_JOB,
+    IndexBackfill,
+)
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.inbox.wiring import Inbox
 from consilium.gateway.moves.routes import RecordMoves
@@ -469,7 +474,7 @@ async def serve(
             Periodic("audit.retention", EXPIRY_INTERVAL_S, audit_log.sweep),
             Periodic(filed_entries.JOB, filed_entries.POLL_INTERVAL_S, release_filed),
             *care_plans.jobs,
-            Periodic("patient_index.duplicates", DUPLICATES_INTERVAL_S, backfill.find_duplicates),
+            Periodic(DUPLICATES_JOB, DUPLICATES_INTERVAL_S, backfill.find_duplicates),
             dicomweb.recording_job(),
             *referrals.jobs(),
             *(inbox.jobs() if inbox else ()),

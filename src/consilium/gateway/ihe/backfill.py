@@ -7,8 +7,9 @@ backup's index. A second pass finds the deaths and the current care in the recor
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from typing import Any, Final
 
+import sqlalchemy as sa
 import structlog
 
 from consilium.client.operations.network.history import records_of
@@ -17,6 +18,7 @@ from consilium.client.session import Session
 from consilium.database import recorded_deaths
 from consilium.database.jobs import ItemId, failed_items, for_each
 from consilium.formats.fhir.patient_details import is_deceased
+from consilium.gateway.shared.listed_work import ListedWork
 from consilium.ingest.matching import duplicates, patient_index, recorded_care
 from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.matching.journal import IntakeJournal
@@ -25,6 +27,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
 JOB: Final = "patient_index.backfill"
+DUPLICATES_JOB: Final = "patient_index.duplicates"
 ACCOUNTS_PER_QUERY: Final = 100
 ACCOUNT_TIMEOUT_S: Final = 3_600.0
 """A step may have to decrypt every record of a very large chart. It holds no claim, so a restart repeats it at once."""
@@ -46,6 +49,14 @@ class IndexBackfill:
         self._unfinished: dict[bytes, Callable[[bytes], Awaitable[None]]] = {}
         """The accounts that the pass has reached and not finished, each with its step."""
         self._may_have_failures = True
+        self._unchecked_patients = ListedWork[sa.Row[Any]](
+            name=DUPLICATES_JOB,
+            database=self._database,
+            clock_ms=lambda: institution.clock_ms,
+            select=duplicates.unchecked,
+            handle=lambda row: self._database.run(duplicates.check, self._database, row),
+            identify=lambda row: ItemId(row.patient, patient_ref=row.patient),
+        )
 
     async def run(self) -> None:
         """Continue the pass until it is complete. Raises Refused during an outage, and the next call resumes."""
@@ -89,8 +100,7 @@ class IndexBackfill:
 
     async def find_duplicates(self) -> None:
         """Compare the newly indexed patients with the others, a few at a time."""
-        while await self._database.run(duplicates.check_some, self._database):
-            pass
+        await self._unchecked_patients.run()
 
     async def is_complete(self) -> bool:
         """Return whether the pass has no account left to index, except for those whose error will not pass."""

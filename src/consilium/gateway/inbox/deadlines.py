@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 import sqlalchemy as sa
@@ -14,7 +15,7 @@ from consilium.database.jobs import ItemId
 from consilium.gateway.inbox import receipts
 from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.shared.listed_work import ListedWork
-from consilium.runtime.jobs import Periodic
+from consilium.runtime.jobs import Periodic, despite_failures
 
 BATCH_ITEMS: Final = 200
 DEADLINES_INTERVAL_S: Final = 5.0
@@ -77,21 +78,26 @@ class Deadlines:
         staff_ids, teams, absent_ids = await self._database.query(self._roster.load)
         present_ids = staff_ids - absent_ids
         people_by_key, team_ids = await self._database.query(self._owners, present_ids)
-        for key, person in people_by_key.items():
+
+        async def pass_to_team(key: bytes, person: bytes | None) -> None:
             if person is None or await self._roster.clinician(person) is None:
                 await self._change_all(
                     (ITEMS.c.clinician == key) & ITEMS.c.team.is_(None),
                     lambda item: replace(item, is_with_team=True),
                 )
-                team_ids |= (await self._database.query(self._owners, set()))[1]
-        for team_id in team_ids - {ALL_CLINICIANS}:
+                team_ids.update((await self._database.query(self._owners, set()))[1])
+
+        async def pass_to_all(team_id: str) -> None:
             for member in present_ids.intersection(teams[team_id].members if team_id in teams else ()):
                 if await self._roster.clinician(member) is not None:
-                    break
-            else:
-                await self._change_all(
-                    ITEMS.c.team == team_id, lambda item: replace(item, team=ALL_CLINICIANS)
-                )
+                    return
+            await self._change_all(ITEMS.c.team == team_id, lambda item: replace(item, team=ALL_CLINICIANS))
+
+        def steps() -> Iterator[Callable[[], Awaitable[None]]]:
+            yield from (partial(pass_to_team, *owner) for owner in people_by_key.items())
+            yield from (partial(pass_to_all, team_id) for team_id in team_ids - {ALL_CLINICIANS})
+
+        await despite_failures(steps())
 
     def _owners(self, present_ids: set[bytes]) -> tuple[dict[bytes, bytes | None], set[str]]:
         """Return the clinicians with open items, each with their id if they are present, and the teams with any."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
@@ -23,7 +23,6 @@ PATIENTS_PER_KEY_MAX: Final = 50
 """A key that more patients share, such as a care home's address, proposes only this many."""
 COMPARED_MAX: Final = 100
 PAIRS_PER_PATIENT_MAX: Final = 10
-CHECKED_AT_ONCE_MAX: Final = 20
 PAIRS_SCANNED_MAX: Final = 500
 """A page of the worklist skips at most this many merged pairs."""
 DISMISSED: Final = "dismissed"
@@ -71,18 +70,20 @@ def matches_of(database: Database, resource: Patient) -> list[Match]:
     )
 
 
-def check_some(database: Database) -> bool:
-    """Compare some new or changed patients with their candidates, and return whether there were any."""
-    query = _DETAILS.where(DETAILS.c.is_checked == sa.false()).limit(CHECKED_AT_ONCE_MAX)
+def unchecked(transaction: DatabaseTransaction, limit: int) -> Sequence[sa.Row[Any]]:
+    """Return the rows of some new or changed patients."""
+    return transaction.execute(_DETAILS.where(DETAILS.c.is_checked == sa.false()).limit(limit)).all()
+
+
+def check(database: Database, row: sa.Row[Any]) -> None:
+    """Compare the patient of an `unchecked` row with her candidates."""
     with database.read() as transaction:
-        unchecked = [(row, *_unpack(transaction, row)) for row in transaction.execute(query).all()]
-    for row, account, details in unchecked:
-        matches = [match for match in matches_of(database, details) if match.account != account]
-        with database.write() as transaction:
-            is_unchanged = (DETAILS.c.patient == row.patient) & (DETAILS.c.details == row.details)
-            if transaction.execute(DETAILS.update().where(is_unchanged).values(is_checked=True)).rowcount:
-                _replace_pairs(transaction, account, details, matches[:PAIRS_PER_PATIENT_MAX])
-    return bool(unchecked)
+        account, details = _unpack(transaction, row)
+    matches = [match for match in matches_of(database, details) if match.account != account]
+    with database.write() as transaction:
+        is_unchanged = (DETAILS.c.patient == row.patient) & (DETAILS.c.details == row.details)
+        if transaction.execute(DETAILS.update().where(is_unchanged).values(is_checked=True)).rowcount:
+            _replace_pairs(transaction, account, details, matches[:PAIRS_PER_PATIENT_MAX])
 
 
 def is_complete(database: Database) -> bool:

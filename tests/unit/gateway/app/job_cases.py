@@ -26,7 +26,9 @@ from consilium.gateway.subscriptions import schema as subscriptions, topics
 from consilium.gateway.subscriptions.models import ACTIVE, Subscription
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.store import Store
-from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching import patient_index
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.matching.tables import ACCOUNTS, DETAILS
 from consilium.ledger import codec
 from consilium.ledger.execution import Event
 
@@ -219,6 +221,17 @@ async def _backfill(site):
         lambda _, after, limit: [one for one in waiting if patient_ref(one) > after],
     )
     return lambda: len(waiting)
+
+
+@case("patient_index.duplicates")
+async def _unchecked_patients(site):
+    with site.database.write() as transaction:
+        for patient in PATIENTS:
+            patient_ref = site.database.patient_ref(patient)
+            person = transaction.pack(patient_ref, KnownPerson(patient, patient.hex()))
+            transaction.upsert(ACCOUNTS, {"patient": patient_ref, "person": person})
+            patient_index.note_details(transaction, patient_ref, {"name": [{"family": patient.decode()}]})
+    return counter(site, DETAILS, ~DETAILS.c.is_checked)
 
 
 @case("logins.expiry")

@@ -36,7 +36,6 @@ WITHOUT_ITEMS = {
     "images.cache",
     "inbox.absences",
     "jobs.status",
-    "patient_index.duplicates",
     "stores.expiry",
 }
 """The periodic jobs whose round succeeds or fails as a whole."""

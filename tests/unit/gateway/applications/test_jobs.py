@@ -5,17 +5,22 @@ If `test_every_job_has_a_case_or_a_reason` fails for a new job, add it to `job_c
 
 import asyncio
 import sys
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from consilium.appkit import ItemId, JobItems, Retry, plugins
-from consilium.applications.claims.workflows import sync
+from consilium.applications.claims.database.queue import QueueTables
+from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEMA
+from consilium.applications.claims.database.values import QueuedClaim
+from consilium.applications.claims.workflows import intake, sync
 from consilium.applications.devices.database import days, schema
 from consilium.applications.devices.workflows import recording
 from consilium.applications.messages.routes import notifier
 from consilium.applications.prescription.routes import decision_effects
+from consilium.applications.visit import database as appointments
 from consilium.client import RefusedByLedger
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.database.jobs import failed_items
@@ -210,6 +215,43 @@ async def test_failed_restrictions_do_not_fill_the_page(work, monkeypatch):
         await run()
     assert work.finished == [BEN]
     assert [item.is_discardable for item in work.failures()] == [False]
+
+
+async def test_the_claims_of_a_failed_card_do_not_fill_the_page(work, monkeypatch):
+    async def run(step):
+        with work.database.write() as transaction:
+            return step(SimpleNamespace(queue=QueueTables(transaction, work.database.patient_ref)))
+
+    work.prepare("claims.queue")
+    work.database.prepare(CLAIMS_SCHEMA)
+    monkeypatch.setattr(intake, "BATCH_MAX", 2)
+    claims = [
+        QueuedClaim(str(number), card, "", "", "new", "", b"")
+        for number, card in enumerate([ADA] * 5 + [BEN])
+    ]
+    await run(lambda tables: tables.queue.add(claims))
+    book = SimpleNamespace(query=run, change=run, exclusive=lambda *_: nullcontext())
+    work.obstacle = AsyncMock(side_effect=KeyError)
+    for _ in range(2):
+        await intake.submit_batch(
+            SimpleNamespace(session=None, book=book), None, JobItems(work, "claims.queue")
+        )
+    assert work.finished == [BEN]
+
+
+async def test_an_appointment_whose_update_has_failed_does_not_expire(work):
+    work.prepare("visit.appointments")
+    work.database.prepare(appointments.SCHEMA)
+    patient = work.database.patient_ref(ADA)
+    with work.database.write() as transaction:
+        row = {"visit": ADA, "patient": patient, "status": "pending", "last_day": 1}
+        transaction.insert(appointments.APPOINTMENTS, row | {"appointment": transaction.pack(patient, 0)})
+    run, work.obstacle = work.gateway("visit.appointments"), AsyncMock(side_effect=KeyError)
+    for row_count in (1, 0):
+        await run()
+        with work.database.read() as transaction:
+            assert len(transaction.execute(appointments.APPOINTMENTS.select()).all()) == row_count
+        work.recover()
 
 
 async def test_an_undelivered_notification_waits_for_the_operator_instead_of_expiring(work, monkeypatch):

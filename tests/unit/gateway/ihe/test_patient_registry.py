@@ -233,6 +233,9 @@ def test_version_5_of_the_store_gains_the_worklist_and_keeps_its_patients(tmp_pa
         for account in accounts:
             assert journal.find_person(account) == KnownPerson(account, account.hex())
             patient_index.add_recorded(database, account, {account: resource})
-        assert duplicates.check_some(database)
+        with database.read() as transaction:
+            rows = duplicates.unchecked(transaction, 10)
+        for row in rows:
+            duplicates.check(database, row)
         (pair,), _ = duplicates.open_pairs(database, "probable", None, 10)
         assert pair.accounts == accounts

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 import sqlalchemy as sa
@@ -65,9 +65,13 @@ class QueueTables:
         """Return the queued claims on a coverage, oldest first."""
         return self._select_claims(_ON_COVER, card_code)
 
-    def oldest(self, *, rejected: bool, limit: int) -> list[QueuedClaim]:
+    def oldest(
+        self, *, rejected: bool, limit: int, skipped_cards: Collection[bytes] = ()
+    ) -> list[QueuedClaim]:
         """Return the oldest rejected claims if `rejected` is true, and otherwise the oldest waiting claims."""
         query = sa.select(QUEUE.c.entry).where(QUEUE.c.is_rejected == rejected)
+        if skipped_cards:
+            query = query.where(QUEUE.c.coverage.not_in([self._key(card) for card in skipped_cards]))
         rows = self._transaction.execute(query.order_by(QUEUE.c.sequence).limit(limit)).all()
         return [self._transaction.unpack(row.entry, QueuedClaim) for row in rows]
 

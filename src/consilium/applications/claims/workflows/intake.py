@@ -66,7 +66,12 @@ async def submit_batch(
 
     def next_batch(tables: ClaimsTables) -> list[QueuedClaim]:
         if card_codes is None:
-            return tables.queue.oldest(rejected=False, limit=limit)
+            claims = page = tables.queue.oldest(rejected=False, limit=limit)
+            # The claims of failed cards may fill a page, so the batch must have more cards than have failed.
+            while len(page) == limit and len(cards := {claim.look for claim in claims}) <= limit - BATCH_MAX:
+                page = tables.queue.oldest(rejected=False, limit=limit, skipped_cards=cards)
+                claims = [*claims, *page]
+            return claims
         queued_claims = [
             claim for card_code in dict.fromkeys(card_codes) for claim in tables.queue.on_cover(card_code)
         ]

@@ -22,12 +22,24 @@ KEPT_MS_MIN: Final = 35 * DAY_MS
 ROWS_AT_ONCE: Final = 50_000
 
 
-def prune(transaction: DatabaseTransaction, now_ms: int, retention_ms: int) -> None:
-    """Delete the next part of the data that is older than `retention_ms`."""
+def prune(
+    transaction: DatabaseTransaction, now_ms: int, retention_ms: int, *, keeps_unrecorded: bool = False
+) -> None:
+    """Delete the next part of the data that is older than `retention_ms`.
+
+    With `keeps_unrecorded`, a patient's readings stay while one of her expired days awaits its record.
+    """
     before_ms = now_ms - retention_ms
     readings, entries, batches, days = tables.READINGS, tables.ENTRIES, tables.BATCHES.c, tables.DAYS
-    expired_query = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms).limit(ROWS_AT_ONCE)
-    transaction.execute(readings.delete().where(readings.c.entry.in_(expired_query)))
+    cutoff_day = day_of(before_ms, Days.of(transaction).zone).toordinal()
+    is_unrecorded = sa.or_(days.c.due_ms.is_not(None), days.c.going.is_not(None))
+    awaits_record = sa.exists().where(
+        days.c.patient == readings.c.patient, days.c.day <= cutoff_day, is_unrecorded
+    )
+    expired_query = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms)
+    if keeps_unrecorded:
+        expired_query = expired_query.where(~awaits_record)
+    transaction.execute(readings.delete().where(readings.c.entry.in_(expired_query.limit(ROWS_AT_ONCE))))
 
     anchored_query = (
         sa.select(batches.last_entry).where(batches.is_anchored).order_by(batches.last_entry.desc())
@@ -43,7 +55,4 @@ def prune(transaction: DatabaseTransaction, now_ms: int, retention_ms: int) -> N
         transaction.execute(tables.CONTENTS.delete().where(tables.CONTENTS.c.entry.in_(number_query)))
         transaction.execute(entries.delete().where(is_expired))
 
-    cutoff_day = day_of(before_ms, Days.of(transaction).zone).toordinal()
-    transaction.execute(
-        days.delete().where(days.c.day < cutoff_day, days.c.due_ms.is_(None), days.c.going.is_(None))
-    )
+    transaction.execute(days.delete().where(days.c.day < cutoff_day, ~is_unrecorded))

@@ -309,6 +309,15 @@ async def test_pruning_deletes_old_readings_and_keeps_unanchored_entries(book: D
         assert [one.number for one in await kept_of(book)] == [50]
 
 
+async def test_the_readings_of_a_day_without_a_record_do_not_expire(book: DeviceDatabase) -> None:
+    await bind(book, PETRA, NOON_MS)
+    await book.take([reading(0, NOON_MS)], NOON_MS)
+    for kept_count in (1, 0):
+        await book.change(lambda file: prune(file, NOON_MS + 60 * DAY_MS, 35 * DAY_MS, keeps_unrecorded=True))
+        assert len(await kept_of(book)) == kept_count
+        await book.change(lambda file: file.execute(schema.DAYS.update().values(due_ms=None)))
+
+
 async def test_a_failed_batch_stores_nothing_and_can_be_retried(book: DeviceDatabase, monkeypatch) -> None:
     def full(*_: Any) -> None:
         raise Refused("database.full")

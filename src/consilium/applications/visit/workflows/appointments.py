@@ -217,7 +217,8 @@ async def follow_ledger(context: JobContext) -> None:
         entries, update, lambda entry: ItemId(entry[0].visit, entry[0].patient)
     )
     if context.state.get("day") != (today := session.clock_ms // DAY_MS):
-        await write(database, lambda transaction: store.expire(transaction, session.clock_ms))
+        kept_statuses = ACTIVE_STATUSES if unfinished_ids else ()  # A failed update must not expire.
+        await write(database, partial(store.expire, now_ms=session.clock_ms, kept_statuses=kept_statuses))
         context.state["day"] = today
 
 
