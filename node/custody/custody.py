@@ -283,7 +283,7 @@ class Custody:
             self.lost_erasures.job(lambda: self.current, self._eraser.apply_lost),
             self.durability.job(),
             Service("dependency scans", self.dependencies.run),
-            Service("eraser", self._eraser.run),
+            Service("eraser", self._eraser.run, problem=lambda: self._eraser.problem_code),
         ]
         if self._release_reporter is not None:
             jobs += self._release_reporter.jobs()

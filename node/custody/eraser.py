@@ -21,7 +21,7 @@ from consilium.contracts.records import (
     tombstones,
 )
 from consilium.contracts.registry import operation
-from consilium.database import errors as database_errors
+from consilium.database.errors import is_database_failure
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
@@ -29,7 +29,7 @@ from consilium.node.consensus.ports import OperationSubmitter
 from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
-from consilium.runtime.transient_errors import Nature, nature_of
+from consilium.runtime.transient_errors import is_outage, is_transient_error
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 from consilium.storage.vault.anchors import BEFORE_ALL, AnchorIndex
@@ -45,12 +45,6 @@ SHARES_ROUNDS: Final = 1_800
 """The number of rounds between scans of all key shares, which is about an hour. The first scan runs at startup."""
 IDLE_ROUNDS: Final = 300
 """The number of rounds between scrubs of data that was deleted without an erasure order."""
-WAITING: Final = (
-    "patients.directory_unusable",
-    "vault.unavailable",
-    *sorted(database_errors.CODES),
-)
-"""The errors that pause attestation until the operator fixes them. The node keeps running."""
 ATTESTED_CODES: Final = ("ok", "erasure.attested_already")
 
 _log = structlog.get_logger("consilium.eraser")
@@ -120,6 +114,8 @@ class Eraser:
         self._rounds = 0
         self._failures = 0
         self._problem = ""
+        self.problem_code = ""
+        """The code of `problem`, for the job's status."""
         self._undeleted: Undeleted | None = None
         self._patient_error: Exception | None = None
         """The first error of the last round that held back one erasure only."""
@@ -347,7 +343,7 @@ class Eraser:
             elif self._erase_patient is not None:
                 self._erase_patient(erasure_state.patient)
         except Exception as error:
-            if isinstance(error, Refused) and nature_of(error) is Nature.OUTAGE:
+            if isinstance(error, Refused) and is_outage(error):
                 raise
             self._patient_error = self._patient_error or error
             return False
@@ -378,20 +374,19 @@ class Eraser:
         try:
             completed_erasures = await in_vault_thread(self.settle)
         except Refused as refusal:
-            if refusal.code not in WAITING:
+            if not is_transient_error(refusal) and not is_database_failure(refusal):
                 raise
             self._note_problem(refusal)
             return
         error = self._patient_error
-        is_waiting = isinstance(error, Refused) and error.code in WAITING
-        if isinstance(error, Refused) and is_waiting:
+        if isinstance(error, Refused):
             self._note_problem(error)
         elif self._undeleted is not None:
             self._note_problem(self._undeleted)
         else:
-            self._problem, self._failures = "", 0
+            self._problem, self.problem_code, self._failures = "", "", 0
         await self._attest(completed_erasures)
-        if error is not None and not is_waiting:
+        if error is not None and not isinstance(error, Refused):
             raise error
 
     async def _attest(self, erasure_ids: Sequence[bytes]) -> None:
@@ -404,13 +399,13 @@ class Eraser:
                 _log.info("erasure.attested", erasure=erasure_id.hex())
             else:
                 _log.warning("erasure.not_attested", erasure=erasure_id.hex(), code=code)
-                if nature_of(Refused(code)) is not Nature.FINAL:
+                if is_transient_error(Refused(code)):
                     return
 
     def _note_problem(self, refusal: Refused) -> None:
         if str(refusal) != self._problem:
             _log.warning(refusal.code, reason=refusal.detail, unattested=self.unattested)
-        self._problem = str(refusal)
+        self._problem, self.problem_code = str(refusal), refusal.code
         self._failures += 1
 
 

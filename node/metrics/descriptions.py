@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from consilium.runtime.job_metrics import AGE_GAUGES
 from consilium.runtime.process_metrics import BUILD_INFO_HELP
 
 SERIES: Final[dict[str, str]] = {
     "consilium_build_info": BUILD_INFO_HELP,
+    **{name: help_text for name, (_, help_text) in AGE_GAUGES.items()},
     "consilium_height": "Height of the newest committed block. If it stays constant for longer than a "
     "heartbeat, there is no quorum or this node is behind.",
     "consilium_blocks": "Blocks committed.",

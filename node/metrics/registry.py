@@ -26,6 +26,7 @@ from consilium.node.metrics.replication import ReplicationCollector
 from consilium.node.metrics.sections import SectionCollector
 from consilium.p2p.frame import Lane
 from consilium.p2p.metrics import MeshMetrics
+from consilium.runtime.job_metrics import JobCollector
 from consilium.runtime.process_metrics import add_process_metrics
 from consilium.storage.vault.private_data import PrivateDataTotals
 
@@ -354,6 +355,7 @@ class Metrics:
     def sections(self, sections: Mapping[str, Callable[[], Any]]) -> None:
         """Register the gauges that are read from the status sections. Call this once."""
         self._register(SectionCollector(sections))
+        self._register(JobCollector(sections.get("jobs", list)))
 
     def clock(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the clock metrics. Call this once."""

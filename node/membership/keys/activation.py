@@ -18,7 +18,7 @@ from consilium.config.institution_wallet import InstitutionWallet
 from consilium.contracts.people import identity
 from consilium.contracts.people.online_keys import KEY_SETS
 from consilium.ledger.state import StateReader
-from consilium.runtime.jobs import Periodic
+from consilium.runtime.jobs import Periodic, code_of
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
 
@@ -49,23 +49,41 @@ class KeyActivation:
         self._chain = chain
         self._last_attempt: object = None
         """The last change that the node tried to save. It never repeats one, because wrong PINs can lock a token."""
+        self._problem = ""
+        """The code of that attempt's error, for as long as the change is missing from the wallet."""
 
     def job(self) -> Periodic:
         """Declare the job that checks the ledger."""
         backoff = Retry(first_s=CHECK_EVERY_S)
-        return Periodic("key activation", CHECK_EVERY_S, self.check, wait_first=False, backoff=backoff)
+        return Periodic(
+            "key activation",
+            CHECK_EVERY_S,
+            self.check,
+            wait_first=False,
+            backoff=backoff,
+            problem=lambda: self._problem,
+        )
 
     async def check(self) -> None:
         """Update the wallet's file if necessary. Raises Refused `config.*` or `wallet.*`."""
         has_inactive_key = any(not key.is_active for key in self._wallet.online_keys)
         if has_inactive_key or self._wallet.generations.pending:
             await asyncio.to_thread(self._activate)
+        else:
+            self._problem = ""
 
     def _activate(self) -> None:
         wallet = self._wallet.snapshot()
         new_wallet = activated(wallet, self._chain.state, self._chain.tip.time_ms)
-        if new_wallet is None or self._last_attempt == (new_wallet.online_keys, new_wallet.generations):
+        if new_wallet is None:
+            self._problem = ""
             return
-        self._last_attempt = new_wallet.online_keys, new_wallet.generations
-        self._wallet.save_change(wallet, new_wallet)
+        if self._last_attempt == (new_wallet.online_keys, new_wallet.generations):
+            return
+        self._last_attempt, self._problem = (new_wallet.online_keys, new_wallet.generations), ""
+        try:
+            self._wallet.save_change(wallet, new_wallet)
+        except Exception as error:
+            self._problem = code_of(error)
+            raise
         _log.info("node.keys_activated", key=new_wallet.signing.public.hex())

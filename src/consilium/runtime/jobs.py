@@ -127,6 +127,13 @@ class JobProgress:
             self._log_error("jobs.paused", error)
         self._update(last_error=code_of(error), failing_since_ms=self.status.failing_since_ms or wall_ms())
 
+    def note_round(self, problem: str) -> None:
+        """Record a round without an exception. `problem` is the code of an error that the job has logged itself."""
+        if problem:
+            self._update(last_error=problem, failing_since_ms=self.status.failing_since_ms or wall_ms())
+        else:
+            self.note_success()
+
     def note_item_failure(self, error: BaseException) -> None:
         """Log an error that affects one item."""
         self._log_error("jobs.item_delayed" if is_transient(error) else "jobs.item_failed", error)
@@ -171,7 +178,7 @@ class Periodic:
     error that may pass, and damaged data. See `runtime.periodic.periodically` for `wait_first` and `rest_factor`.
 
     In a node, a failed round restarts a job that has no `backoff`. `prepare` runs at each start, and `clean_up` at
-    each end.
+    each end. A job that handles its own errors gives `problem`, which returns the code of the current one, or "".
     """
 
     name: str
@@ -183,6 +190,7 @@ class Periodic:
     backoff: Retry | None = None
     prepare: Callable[[], Awaitable[object]] | None = None
     clean_up: Callable[[], Awaitable[object]] | None = None
+    problem: Callable[[], str] = str
     is_critical: bool = False
 
     async def run(self, progress: JobProgress) -> NoReturn:
@@ -190,7 +198,7 @@ class Periodic:
 
         async def run_round() -> object:
             round_result = await in_own_task(self.work())
-            progress.note_success()
+            progress.note_round(self.problem())
             return round_result
 
         def report(error: Exception) -> None:
@@ -228,6 +236,7 @@ class Service:
     Attributes:
         may_end: Whether `serve` may return, which ends the job. A node then restarts.
         halts_on: Returns whether an error must stop the process, although the job is restarted after others.
+        problem: Returns the code of the error that keeps the running job from working, or an empty string.
     """
 
     name: str
@@ -236,12 +245,13 @@ class Service:
     is_critical: bool = False
     may_end: bool = False
     halts_on: Callable[[BaseException], bool] | None = None
+    problem: Callable[[], str] = str
 
     async def run(self, progress: JobProgress) -> None:
         """Serve until cancelled."""
 
         async def note_running() -> None:
-            progress.note_success()
+            progress.note_round(self.problem())
 
         if not progress.status.last_error:
             progress.note_success()

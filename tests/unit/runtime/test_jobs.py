@@ -90,3 +90,22 @@ async def test_a_job_that_fails_while_it_is_cancelled_still_stops():
 def test_two_jobs_cannot_share_a_name():
     with pytest.raises(ValueError, match="sweep"):
         JobRunner([Periodic("sweep", 1, Work()), Service("sweep", Work())])
+
+
+@pytest.mark.parametrize("is_periodic", [True, False])
+async def test_a_job_that_handles_its_own_error_shows_no_success_until_it_has_passed(is_periodic):
+    problems = ["vault.unavailable"]
+    options = {"problem": lambda: "".join(problems)}
+    job = (
+        Periodic("job", 1, Work(), **options)
+        if is_periodic
+        else Service("job", asyncio.Event().wait, **options)
+    )
+    runner = JobRunner([job])
+    task = asyncio.create_task(runner.run())
+    for expected_error in ("vault.unavailable", ""):
+        await asyncio.sleep(45)
+        (status,) = runner.status()
+        assert (status.last_error, bool(status.failing_since_ms)) == (expected_error, bool(expected_error))
+        problems.clear()
+    task.cancel()

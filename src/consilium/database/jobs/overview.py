@@ -26,7 +26,7 @@ class JobOverview(msgspec.Struct, frozen=True):
     """One job in all processes that run it. `JobStatus` explains the times.
 
     Attributes:
-        process: `node` or `gateway`, or an empty string if no running process has reported the job.
+        process: `node`, `gateway` or `connector`, or an empty string if no running process has reported the job.
         failed_items: The number of items whose error will not pass by itself.
         delayed_items: The number of items that wait for an error to pass, or for an earlier item.
     """

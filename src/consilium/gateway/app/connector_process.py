@@ -16,6 +16,7 @@ from consilium.client.session import Session
 from consilium.config.outbound import outbound_of
 from consilium.config.strict import require_safe_gateway
 from consilium.database import TRANSIENT
+from consilium.database.jobs.status_reports import reporting_job
 from consilium.gateway.app.running_jobs import run_beside, running_jobs
 from consilium.gateway.app.sidecar import SidecarConfig, SidecarConnections, connect_sidecar
 from consilium.gateway.connector.metrics import serving_metrics
@@ -95,7 +96,9 @@ async def _follow(
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-connector"))
         connection = await stack.enter_async_context(connect_sidecar(sidecar))
-        jobs_task = await stack.enter_async_context(running_jobs(JobRunner(connection.jobs)))
+        job_runner = JobRunner(connection.jobs)
+        job_runner.add(reporting_job(connection.database, job_runner, "connector"))
+        jobs_task = await stack.enter_async_context(running_jobs(job_runner))
 
         async def sync() -> int:
             work = _sync(sidecar, connection, source, tls, is_once=is_once, is_confirmed=is_confirmed)

@@ -78,7 +78,13 @@ async def connect_sidecar(
             )
         )
         recorder = None
-        jobs = [Service("wallet", sidecar.institution.run)]
+        jobs = [
+            Service(
+                "wallet",
+                sidecar.institution.run,
+                problem=lambda: sidecar.institution.problem.partition(":")[0],
+            )
+        ]
         if is_recording and recorder_process:
             setup = RecorderSetup(
                 sidecar.config, sidecar.genesis, sidecar.node, sidecar.custodians, pipeline.leases.holder

@@ -8,12 +8,14 @@ import sys
 from collections import defaultdict
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from consilium.node.custody.resharing.report import RepairReport
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics
+from consilium.runtime.jobs import JobStatus
 from consilium.storage.vault.private_data import PrivateDataTotals
 from tests.architecture.rules import product_files
 
@@ -30,7 +32,10 @@ def everything() -> Metrics:
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.register_unattested(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
     metrics.sections(
-        defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
+        defaultdict(
+            lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""},
+            jobs=lambda: [msgspec.to_builtins(JobStatus("eraser", last_success_ms=1))],
+        )
     )
     metrics.repair(RepairReport()._asdict)
     metrics.backups(lambda: (60.0, 3_600.0, 0.25), lambda: False)

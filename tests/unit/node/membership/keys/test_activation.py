@@ -68,3 +68,4 @@ async def test_a_failed_save_is_not_repeated():
             await activation.check()
         await activation.check()
         assert held_wallet.save_change.call_count == 1
+        assert activation.job().problem() == "wallet.no_token"
