@@ -36,21 +36,12 @@ OTHER_QUESTIONS = {
         "client/operations/charts/access.py",
         "client/operations/charts/parts.py",
         "client/private_data.py",
+        "gateway/connector/submission.py",
+        "gateway/oversight/access_indexer.py",
         "ingest/repair/originals.py",
         "node/app/tasks.py",
     ),
 }
-NOT_YET_CONVERTED = {
-    "applications/visit/client/__init__.py",
-    "gateway/charts/foreign.py",
-    "gateway/charts/openings.py",
-    "gateway/charts/records.py",
-    "gateway/connector/submission.py",
-    "gateway/oversight/access_indexer.py",
-    "node/custody/eraser.py",
-    "node/membership/keys/renewal.py",
-}
-"""These modules still have a rule of their own. Never add to this set."""
 
 
 def _texts(nodes):
@@ -82,7 +73,7 @@ def test_no_module_keeps_its_own_list_of_transient_errors():
         if "tests" not in path.parts and any(private_rules(parse(path)))
     }
     exempt_modules = {module for names in OTHER_QUESTIONS.values() for module in names}
-    assert sorted(modules - NOT_YET_CONVERTED) == sorted(exempt_modules)
+    assert sorted(modules) == sorted(exempt_modules)
 
 
 @pytest.mark.parametrize(

@@ -34,13 +34,12 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.membership.keys.new_epochs import EpochDealer
 from consilium.node.membership.keys.renewal_store import NewKeys, PendingRenewal, RenewalStore, signers
+from consilium.runtime.transient_errors import is_transient_error
 
 PATIENTS_AT_ONCE: Final = 16
 """The number of concurrent renewals. Each makes one relayed call to each custodian at a time."""
 PATIENTS_LISTED_MAX: Final = 100
 LOCK_TIMEOUT_S: Final = 1.0
-_TEMPORARY: Final = ("quota.", "transaction.", "keys.not_authorised")
-"""After these rejections, a transaction from an interrupted run could still succeed, so its keys must be kept."""
 
 _T = TypeVar("_T")
 
@@ -230,7 +229,7 @@ class _RenewalRun:
         try:
             return await self._finish(renewal)
         except RefusedByLedger as refusal:
-            if refusal.code.startswith(_TEMPORARY):
+            if _may_still_succeed(refusal):
                 raise
             return None
 
@@ -285,7 +284,7 @@ class _RenewalRun:
                 if not await self._is_committed(
                     renewal
                 ):  # An interrupted run's transaction may have come first.
-                    if not refusal.code.startswith(_TEMPORARY):
+                    if not _may_still_succeed(refusal):
                         await asyncio.to_thread(self.store.remove, renewal.patient)
                     raise
         if renewal.keys is not None:
@@ -368,3 +367,11 @@ async def _in_pages(items: Iterable[_T]) -> AsyncIterator[Sequence[_T]]:
     iterator = iter(items)
     while page := await asyncio.to_thread(lambda: list(islice(iterator, PATIENTS_AT_ONCE))):
         yield page
+
+
+def _may_still_succeed(rejection: Refused) -> bool:
+    """Return whether an interrupted run's transaction could still commit, so that its keys must be kept.
+
+    The members may still vote for an authorisation that is missing now.
+    """
+    return is_transient_error(rejection) or rejection.code == "keys.not_authorised"

@@ -152,6 +152,11 @@ def is_node_error(refusal: Refused) -> bool:
     return refusal.code.partition(".")[0] in NODE_AREAS or refusal.code in _OTHER_NODE_CODES
 
 
+def is_unanswered(refusal: Refused) -> bool:
+    """Return whether a node has said nothing about an item, which must then count as neither absent nor forbidden."""
+    return is_outage(refusal) or refusal.code.startswith(("rpc.", "custodian.stale"))
+
+
 def is_permanent_error(refusal: Refused) -> bool:
     """Return whether a node failed to serve a call because of its content, so that a retry would fail too."""
     return is_node_error(refusal) and not is_transient_error(refusal)

@@ -7,8 +7,8 @@ from collections.abc import Awaitable
 from typing import Final
 
 from consilium.ledger.errors import Refused, sole_error
+from consilium.runtime import transient_errors
 from consilium.runtime.jobs import in_own_task
-from consilium.runtime.transient_errors import Nature, nature_of
 
 ITEM_TIMEOUT_S: Final = 60.0
 CLAIM_MARGIN_S: Final = 10.0
@@ -32,7 +32,7 @@ async def attempt(work: Awaitable[object], timeout_s: float) -> BaseException | 
 
 def is_outage(error: BaseException | None) -> bool:
     """Return whether an error would probably affect every item."""
-    return isinstance(error, Refused) and nature_of(error) is Nature.OUTAGE
+    return isinstance(error, Refused) and transient_errors.is_outage(error)
 
 
 def claim_until_ms(now_ms: int, timeout_s: float) -> int:

@@ -18,7 +18,7 @@ from consilium.client.session import Session
 from consilium.gateway.charts.records import ChartReader, ReadChart
 from consilium.gateway.core.requester import NETWORK_BYTES, FhirRequester
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_node_error
+from consilium.runtime.transient_errors import is_node_error, is_transient_error
 
 TIMEOUT_S: Final = 40.0
 
@@ -99,7 +99,8 @@ class ForeignCharts:
         except Refused as refusal:
             if refusal.code.startswith("gateway."):
                 raise
-            if is_node_error(refusal) or refusal.code.startswith(("carrying.", "institutions.")):
+            # A carrier that declines has not asked the other network, so its answer is no decision either.
+            if is_node_error(refusal) or is_transient_error(refusal) or refusal.code.startswith("carrying."):
                 raise Refused("gateway.unreachable", str(refusal)) from None
             is_federation_error = refusal.code.startswith("federation.")
             raise Refused("gateway.denied", str(refusal) if is_federation_error else "") from None

@@ -28,7 +28,7 @@ from consilium.gateway.charts.deferral import NEVER_DEFERRED
 from consilium.gateway.charts.large_records import as_listed, describe
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_node_error
+from consilium.runtime.transient_errors import is_node_error, is_unanswered
 
 OPENING_S: Final = 20.0
 """How long a request waits for other institutions' records."""
@@ -51,8 +51,6 @@ SUMMARY_TYPES: Final = frozenset(
     {"AllergyIntolerance", "Condition", "Device", "Flag", "Immunization", "Patient"}
     | {"Medication", "MedicationRequest", "MedicationStatement"}
 )
-OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed", "vault.behind")
-"""The prefixes of a custodian's transient errors, after which the next request may succeed."""
 _QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
 
 Read = tuple[Opened, tuple[bytes, int] | None]
@@ -143,7 +141,7 @@ class Opening:
     @property
     def can_continue(self) -> bool:
         """Whether a later request can use this opening's task or decision."""
-        has_ended = self._error is not None and not _is_outage(self._error)
+        has_ended = self._error is not None and not is_node_error(self._error)
         return self.is_running or (bool(self._covered_ids) and not has_ended)
 
     @property
@@ -205,7 +203,7 @@ class Opening:
         result, error = self._result, self._error
         if error is not None and error.code == "quota.patient_full":
             return Refused("gateway.too_often", _QUOTA_FULL)
-        if error is not None and not _is_outage(error):
+        if error is not None and not is_node_error(error):
             raise error
         if error is not None and not result.reads:
             return Refused("gateway.unreachable", str(error))
@@ -297,7 +295,7 @@ class Opening:
             )
         except Refused as refusal:
             is_too_large = refusal.code == "custodian.release_too_large"
-            if (_is_outage(refusal) and not is_too_large) or refusal.code in ENDED:
+            if (is_node_error(refusal) and not is_too_large) or refusal.code in ENDED:
                 raise
             self._covered_ids.clear()  # A request by id reports what is wrong with each record.
             return
@@ -307,7 +305,7 @@ class Opening:
             self._complete_types |= set() if failures else types
             self._has_summary.set()
             self._report_progress()
-        elif outages := [failure.refusal for failure in failures if _is_outage(failure.refusal)]:
+        elif outages := [failure.refusal for failure in failures if is_node_error(failure.refusal)]:
             self._error = outages[0]
         else:
             self._deny(self._excluded_by_conditions(request, failures))
@@ -401,7 +399,7 @@ class Opening:
         unopened_ids = set(record_ids) - self._settled_ids
         result.failed |= undecided_ids
         self._settled_ids |= unopened_ids
-        outages = [error for error in errors if error.code.startswith(OUTAGES)]
+        outages = [error for error in errors if is_unanswered(error)]
         if not outages:
             self._deny(unopened_ids)
         elif not result.reads:
@@ -514,7 +512,3 @@ def lost_ids_of(withheld: Iterable[reading.Withheld]) -> set[bytes]:
         for withheld_record in withheld
         if withheld_record.record is not None and withheld_record.refusal.code in reading.LOST
     }
-
-
-def _is_outage(refusal: Refused) -> bool:
-    return is_node_error(refusal) or refusal.code.startswith(OUTAGES)

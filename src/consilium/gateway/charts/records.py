@@ -34,13 +34,13 @@ from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.records.records import BUNDLES
 from consilium.contracts.writing.contributions import is_patient_supplied
+from consilium.database.errors import is_database_failure
 from consilium.gateway.charts import listing
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral, with_versions
 from consilium.gateway.charts.large_records import read_own_listed
 from consilium.gateway.charts.openings import (
-    OUTAGES,
     ExternalRead,
     Openings,
     Read,
@@ -56,6 +56,7 @@ from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.payloads import FHIR_JSON, repair_label
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_unanswered
 
 PARSED_FACTOR: Final = 10
 """The estimated ratio of a resource's memory use, including its index, to its stored size."""
@@ -172,7 +173,7 @@ class _OwnRead(NamedTuple):
 
     @property
     def outages(self) -> list[Refused]:
-        return [record.refusal for record in self.withheld if record.refusal.code.startswith(OUTAGES)]
+        return [record.refusal for record in self.withheld if is_unanswered(record.refusal)]
 
 
 class ChartReader:
@@ -279,7 +280,7 @@ class ChartReader:
         )
         withheld = own_opened.withheld if isinstance(own_opened, Fetched) else ()
         if external_read.failed - external_read.lost or any(
-            record.refusal.code.startswith(OUTAGES) for record in withheld
+            is_unanswered(record.refusal) for record in withheld
         ):
             raise Refused("gateway.unreachable", "some records cannot be retrieved at present")
         reads = [*((record, None) for record in own_opened), *external_read.reads]
@@ -366,7 +367,7 @@ class ChartReader:
                 task.patient, [bundle.bundle_id for bundle in own_bundles]
             )
         except Refused as refusal:
-            if not refusal.code.startswith("database."):
+            if not is_database_failure(refusal) and refusal.code != "database.erased":
                 raise
             return (), {}
 

@@ -40,7 +40,6 @@ CONCURRENT_BATCHES_MAX: Final = 16
 """The number of concurrent submissions. The queue commits concurrent batches together."""
 VERSION_HASH_BYTES: Final = 16
 _UNKNOWN_PATIENT: Final = "receiving.unknown_patient"
-_RETRY_LATER_CODES: Final = ("receiving.full", "review.full", *database_errors.CODES)
 
 _PATIENT_ERROR_CODES: Final = (
     "bundle.person_",
@@ -535,9 +534,10 @@ class ChangeSubmitter:
             batch = await self._enqueue(patient_reference, changes)
         except Refused as refusal:
             # A restore suspends only new patients, and the other patients' changes must not wait for that.
+            # A failure of the database or of the source server says nothing about these changes.
             if (
                 (is_transient_error(refusal) and refusal.code != "records.enrolment_suspended")
-                or refusal.code in _RETRY_LATER_CODES
+                or refusal.code in database_errors.CODES
                 or refusal.code.startswith("following.")
             ):
                 raise

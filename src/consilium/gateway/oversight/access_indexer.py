@@ -43,6 +43,7 @@ CLOCK_SKEW_MS_MAX: Final = 10 * 60 * 1_000
 _DELAYS: Final = ("rpc.behind", "rpc.timeout", "database.locked")
 """The errors which mean only that a request ran out of time. Any other outage makes it fail."""
 _LOG_UNAVAILABLE: Final = ("readings.", "rpc.unknown_method", "rpc.unauthorised")
+"""The answers of a node that has no usable log for this gateway."""
 
 
 @dataclass

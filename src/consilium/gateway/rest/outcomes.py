@@ -116,18 +116,18 @@ def kind_of(refusal: Refused) -> ErrorStatus:
     if isinstance(refusal, HttpError):
         return refusal.kind
     return STATUSES_BY_CODE.get(
-        refusal.code, UNAVAILABLE if is_outage(refusal) or is_node_error(refusal) else INVALID
+        refusal.code, UNAVAILABLE if is_store_unusable(refusal) or is_node_error(refusal) else INVALID
     )
 
 
-def is_outage(refusal: Refused) -> bool:
+def is_store_unusable(refusal: Refused) -> bool:
     """Return whether an error means that the database cannot be used, or that a restore has suspended the clients."""
     return is_database_failure(refusal) or refusal.code == "smart.suspended"
 
 
 def public_refusal(refusal: Refused) -> Refused:
-    """If the error is an outage, log its details and return it without them, because they name servers and files."""
-    if not is_outage(refusal):
+    """Log the details of a store's error, and return it without them, because they name servers and files."""
+    if not is_store_unusable(refusal):
         return refusal
     _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
     return Refused(refusal.code)
@@ -142,7 +142,7 @@ def reportable(refusal: Refused) -> tuple[Refused, dict[str, str]]:
         headers["WWW-Authenticate"] = 'Bearer realm="fhir"'
     if status in (429, 503) or refusal.code == "gateway.in_progress":
         headers["Retry-After"] = str(RETRY_AFTER_S)
-    if is_outage(refusal):
+    if is_store_unusable(refusal):
         return public_refusal(refusal), headers
     if status >= 500:
         _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)

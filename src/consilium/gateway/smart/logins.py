@@ -23,7 +23,7 @@ from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.outcomes import HttpError, is_outage, public_refusal
+from consilium.gateway.rest.outcomes import HttpError, is_store_unusable, public_refusal
 from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import PORTAL
@@ -281,7 +281,7 @@ class Logins:
         )
 
     async def _access_denied_response(self, parameters: dict[str, str], refusal: Refused) -> OAuthResponse:
-        if is_outage(refusal):
+        if is_store_unusable(refusal):
             raise refusal
         request = (await self._consent_grant(parameters)).request
         # Keep user names out of the log. The user sees the message and can tell the operator.

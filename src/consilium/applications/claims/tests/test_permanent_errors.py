@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from consilium.applications.claims.cli.batches import ItemOutcome, run_each
-from consilium.applications.claims.workflows.members import is_outage
+from consilium.applications.claims.workflows.members import is_server_failure
 from consilium.ledger.api import Refused
 
 
@@ -23,4 +23,4 @@ def test_only_an_outage_stops_a_batch(code: str, stops_batch: bool) -> None:
 
     outcomes = asyncio.run(run_each(["first", "second"], process, str, lambda _: "one group"))
     assert [outcome.refusal for outcome in outcomes] == [refusal, refusal if stops_batch else None]
-    assert is_outage(refusal) == stops_batch
+    assert is_server_failure(refusal) == stops_batch

@@ -104,7 +104,7 @@ def is_final(refusal: Refused) -> bool:
     return is_own_fault or refusal.code == "database.erased"
 
 
-def is_outage(refusal: Refused) -> bool:
+def is_server_failure(refusal: Refused) -> bool:
     """Return whether the node or the database has failed, so that the error says nothing about a card or a draft."""
     return nature_of(refusal) is Nature.OUTAGE or refusal.code == "rpc.internal"
 

@@ -8,7 +8,7 @@ from typing import Final
 from consilium.applications.claims import client
 from consilium.applications.claims.model.drafts import SharedCard
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.members import is_outage
+from consilium.applications.claims.workflows.members import is_server_failure
 from consilium.client import in_parts, require_not_erased
 from consilium.ledger.api import Refused
 
@@ -34,7 +34,7 @@ async def register(billing: Billing, shared_cards: Sequence[SharedCard]) -> None
                 await require_not_erased(billing.session, coverage[1].person)
                 await billing.register_card(presented_card)
         except Refused as refusal:
-            if is_outage(refusal):
+            if is_server_failure(refusal):
                 raise
 
     await in_parts(shared_cards, register_card)

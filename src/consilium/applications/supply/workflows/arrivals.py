@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
+from consilium.appkit import Nature, nature_of
 from consilium.applications.supply import contract
 from consilium.applications.supply.database import stock, tally
 from consilium.applications.supply.database.records import Lot, Note, Pack, PackQuantity, Shipment
@@ -87,9 +88,9 @@ async def _fetch_packing_list(
         )
         return packing_lists.decrypt(ciphertext, session.wallet.encryption)
     except Refused as refusal:
-        if refusal.code.partition(".")[0] not in ("codec", "letters", "sealing"):
+        if nature_of(refusal) is Nature.OUTAGE:
             raise
-        return None
+        return None  # The shipment stays unread, and the next synchronisation tries it again.
 
 
 def _load_progress(store: Inventory) -> tuple[str | None, list[bytes]]:

@@ -14,7 +14,7 @@ from aiohttp import hdrs, web
 from authlib.oauth2 import OAuth2Error
 
 from consilium.config.layout import DEMO_NETWORK
-from consilium.gateway.rest.outcomes import RETRY_AFTER_S, is_outage, public_refusal
+from consilium.gateway.rest.outcomes import RETRY_AFTER_S, is_store_unusable, public_refusal
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import demo, pages
 from consilium.gateway.smart.error_descriptions import sanitise_description, sentence_of
@@ -108,7 +108,7 @@ class _Browsers:
         except OAuth2Error as error:
             return to_http_response(self._server.handle_error_response(None, error))
         except Refused as refusal:
-            if is_outage(refusal):
+            if is_store_unusable(refusal):
                 return unavailable(refusal)
             error_body = {
                 "error": "invalid_request",
@@ -150,7 +150,7 @@ def with_error_page(handler: Handler) -> Handler:
         except OAuth2Error as error:
             return pages.failed(sentence_of(error))
         except Refused as refusal:
-            if not is_outage(refusal):
+            if not is_store_unusable(refusal):
                 return pages.failed(refusal.words, refusal.entry.remedy)
             page = pages.failed(public_refusal(refusal).words, "Try again later.", 503)
             page.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)

@@ -43,7 +43,7 @@ from consilium.applications.claims.routes.desk.presenter import share_of, status
 from consilium.applications.claims.workflows import draft_content, shared_cards
 from consilium.applications.claims.workflows.billing import called
 from consilium.applications.claims.workflows.coverage_match import focal_coverage_names
-from consilium.applications.claims.workflows.members import is_outage
+from consilium.applications.claims.workflows.members import is_server_failure
 from consilium.formats import coded
 from consilium.ledger.api import Refused
 
@@ -153,7 +153,7 @@ async def review_of(office: ClaimsContext, draft: Draft) -> Review:
         try:
             await _check_content(office, review, [claim for claim in own_claims if claim not in visit_claims])
         except Refused as refusal:  # One faulty draft or plan must not break the worklist.
-            if is_outage(refusal):
+            if is_server_failure(refusal):
                 raise
             review.problems.append("invalid")
     return review
@@ -230,7 +230,7 @@ async def _current_coverages(
         try:
             latest_cover = await office.billing.latest_cover(known_cover)
         except Refused as refusal:
-            if is_outage(refusal):
+            if is_server_failure(refusal):
                 raise
             has_replaced_card |= refusal.code == CARD_REPLACED.code
         else:
