@@ -372,6 +372,9 @@ async def _in_pages(items: Iterable[_T]) -> AsyncIterator[Sequence[_T]]:
 def _may_still_succeed(rejection: Refused) -> bool:
     """Return whether an interrupted run's transaction could still commit, so that its keys must be kept.
 
-    The members may still vote for an authorisation that is missing now.
+    The members may still vote for an authorisation that is missing now. Unlike an import, a stored renewal cannot move
+    to a later epoch.
     """
+    if rejection.code == "records.epoch_ended":
+        return False
     return is_transient_error(rejection) or rejection.code == "keys.not_authorised"
