@@ -269,6 +269,11 @@ class Gate:
         limit = await self._joined_limit(requester, account)
         return limit is not None and limit.code == "gateway.denied"
 
+    async def is_denied_elsewhere(self, requester: FhirRequester, account: bytes, record_id: bytes) -> bool:
+        """Return `is_record_denied` for an account that has a merge or a link. The ledger decides for any other."""
+        has_limit = await self._joined_limit(requester, account) is not None
+        return has_limit and await self.is_record_denied(requester, account, record_id)
+
     async def _joined_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
         """Return the requester's limit for an account that has a merge or a link."""
         if self._ledger is None or is_foreign(account):

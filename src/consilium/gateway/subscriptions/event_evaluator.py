@@ -252,7 +252,9 @@ class EventEvaluator:
                 raise
             return None
         resource_type, _, resource_id = event.focus.partition("/")
-        return chart.find(resource_type, resource_id)
+        return (await self._under_named_account(subscription, requester, chart)).find(
+            resource_type, resource_id
+        )
 
 
 def _disclosure(patient: bytes, focus: str, ledger_id: bytes) -> Disclosure:

@@ -12,11 +12,13 @@ from typing import Final, Protocol
 
 from consilium.formats.fhir.orders import belongs_to_order, order_numbers_of
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.merged import with_other_accounts
 from consilium.gateway.charts.prediction import AccessPredictor
 from consilium.gateway.consent.accounting import FRESH_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import PREFIX
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
     covers_patient,
 )
@@ -182,21 +184,30 @@ class Records:
 class Results(Records):
     """The event source for results of the subscriber's institution's orders, matched by reference or order number."""
 
+    def __init__(self, charts: OpenedCharts, ledger: AccessPredictor, gate: Gate) -> None:
+        super().__init__(charts, ledger)
+        self._gate = gate
+
     async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
-        """Return the bundle's readable results that belong to the institution's orders."""
+        """Return the bundle's readable results that belong to the institution's orders, in any of her accounts."""
         chart, entries = await self._bundle_entries(requester, patient, ledger_id)
-        if chart is None:
+        results = [entry for entry in entries if entry.type in topics.RESULT.types]
+        if chart is None or not results:
             return []
         session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
-        orders = [order for order in chart.of_types(["ServiceRequest"]) if order.author == institution]
+        orders = [
+            order
+            for account_chart in await with_other_accounts(self._charts, self._gate, requester, chart)
+            for order in account_chart.of_types(["ServiceRequest"])
+            if order.author == institution
+        ]
         order_references = {f"{order.type}/{order.id}" for order in orders}
         order_numbers = {number for order in orders for number in order_numbers_of(order.resource)}
         return [
             (entry, entry.record)
-            for entry in entries
-            if entry.type in topics.RESULT.types
-            and belongs_to_order(entry.resource, order_references, order_numbers)
+            for entry in results
+            if belongs_to_order(entry.resource, order_references, order_numbers)
         ]
 
 

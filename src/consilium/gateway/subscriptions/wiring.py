@@ -84,7 +84,7 @@ class Subscriptions:
         list_filters = ListFilters(PatientListStore(database, known_patients, systems), gate)
         sources: dict[str, Source] = {
             topics.RECORD.url: Records(charts, access_predictor),
-            topics.RESULT.url: Results(charts, access_predictor),
+            topics.RESULT.url: Results(charts, access_predictor, gate),
             topics.ENCOUNTER.url: VisitEvents("Encounter", charts, access_predictor, database, gate),
             topics.APPOINTMENT.url: VisitEvents("Appointment", charts, access_predictor, database, gate),
             topics.ACCESS.url: AccessLogSource(accountings, access_predictor),

@@ -87,23 +87,26 @@ class TargetFinder:
         if resource_type == "Patient" and resource_id == patient.hex():
             return await self.person(requester, patient)
         if own_resources:
-            return await self._pending_writes.newest(requester, patient, resource_type, resource_id)
+            return await self._newest(requester, patient, resource_type, resource_id)
         # An open chart would tell the requester whose record a forbidden id names.
-        version = await self._pending_writes.newest(
-            requester.for_locating(), patient, resource_type, resource_id
-        )
-        if version is None or await self._is_denied_elsewhere(requester, version):
+        version = await self._newest(requester.for_locating(), patient, resource_type, resource_id)
+        if version is None:
             raise not_found_error(resource_type, resource_id)
         await keep_open(self._pending_writes.charts, requester, patient)
         return version
 
-    async def _is_denied_elsewhere(self, requester: FhirRequester, version: CurrentVersion) -> bool:
-        """Return whether a block in another of the patient's accounts covers a record, which the ledger still opens."""
-        return (
-            version.accepted is None
-            and bool(await other_accounts(self._gate, requester, version.patient))
-            and await self._gate.is_record_denied(requester, version.patient, version.entry.record)
-        )
+    async def _newest(
+        self, requester: FhirRequester, patient: bytes, resource_type: str, resource_id: str
+    ) -> CurrentVersion | None:
+        """Return a resource's newest version. A block in another account has the same effect as the account's own."""
+        version = await self._pending_writes.newest(requester, patient, resource_type, resource_id)
+        if version is None or version.accepted is not None or not version.entry.record:
+            return version
+        if not await self._gate.is_denied_elsewhere(requester, patient, version.entry.record):
+            return version
+        if await self._gate.is_blocked_elsewhere(requester, patient):
+            raise Refused("gateway.denied")
+        return None
 
     async def _patient_of(
         self, requester: FhirRequester, resource_type: str, resource_id: str
@@ -130,7 +133,7 @@ class TargetFinder:
     async def person(self, requester: FhirRequester, patient: bytes) -> CurrentVersion:
         """Return the current Patient resource of an account, or a placeholder if the requester can read none."""
         try:
-            version = await self._pending_writes.newest(requester, patient, "Patient", patient.hex())
+            version = await self._newest(requester, patient, "Patient", patient.hex())
         except Refused as refusal:
             if refusal.code != "gateway.denied" or not covers_patient(requester, patient):
                 raise
@@ -335,7 +338,7 @@ class TargetFinder:
         ]
         named_patient = next(iter(patients_of(query)), None)
         for patient, resource_id in candidate_keys[:CANDIDATES_MAX]:
-            newest_version = await self._pending_writes.newest(requester, patient, query.type, resource_id)
+            newest_version = await self._newest(requester, patient, query.type, resource_id)
             if newest_version is None or newest_version.entry.deleted:
                 continue
             hit = hits_by_key.get((patient, resource_id))

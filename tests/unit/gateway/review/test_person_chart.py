@@ -15,6 +15,9 @@ from consilium.gateway.charts.locating import open_by_resource_ids
 from consilium.gateway.charts.merged import shown_under
 from consilium.gateway.charts.shared import SharedCharts
 from consilium.gateway.staff.reasons import AccessReasons
+from consilium.gateway.subscriptions import requests
+from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
+from consilium.gateway.subscriptions.sources import Results
 from tests.unit.gateway.review.merge_fixtures import HIV, clinic as clinic
 from tests.unit.gateway.writes.desk import person, pulse
 
@@ -161,23 +164,77 @@ async def test_a_forbidden_id_in_a_readable_chart_looks_unknown(clinic, is_stric
     assert ("8867-4" in later_body) == (not is_strict)
 
 
-@pytest.mark.parametrize("blocking_account", ["kept", "retired"])
-async def test_a_write_to_a_forbidden_id_changes_nothing_and_leaves_no_chart_open(clinic, blocking_account):
+async def test_a_write_to_a_forbidden_id_changes_nothing_and_leaves_no_chart_open(clinic):
     desk = clinic.desk
     await record_pulse(clinic, clinic.kept)
     await clinic.write(clinic.kept, "Condition", HIV)
     (condition,) = await desk.search(f"Condition?patient={clinic.kept}")
     author = desk.endpoint.askers.one
     await clinic.merge()
-    await clinic.block(
-        getattr(clinic, blocking_account), await clinic.log_in_as_lee(), is_sensitive_only=True
-    )
+    await clinic.block(clinic.retired, await clinic.log_in_as_lee(), is_sensitive_only=True)
     desk.writes.charts.close_all()
-    answers = [await desk.endpoint.ask("DELETE", f"Condition/{one}") for one in (condition["id"], "ab" * 16)]
+    await desk.send("DELETE", f"Condition/{condition['id']}", None, 404)
     assert desk.writes.charts.opened(desk.endpoint.askers.one) == []
+    await desk.record()
     desk.endpoint.askers.one = author
     assert await desk.search(f"Condition?patient={clinic.kept}") == [condition]
-    assert answers[0][0].status == answers[1][0].status
+
+
+@pytest.mark.parametrize("blocking_account", ["kept", "retired"])
+async def test_a_blocked_clinician_can_neither_change_nor_probe_a_record(clinic, blocking_account):
+    desk, subject, author = clinic.desk, f"Patient/{clinic.kept}", clinic.desk.endpoint.askers.one
+    record_id, condition = (
+        await record_pulse(clinic, clinic.kept),
+        "Observation?identifier=urn:oid:2.999.8|61",
+    )
+    await desk.put(pulse(subject, 65, id="lab-65"))
+    await desk.record()
+    await clinic.merge()
+    await clinic.block(getattr(clinic, blocking_account), await clinic.log_in_as_lee())
+    desk.writes.charts.close_all()
+
+    async def test_value(path, pointer, value):
+        body = json.dumps([{"op": "test", "path": pointer, "value": value}]).encode()
+        response, _ = await desk.endpoint.ask(
+            "PATCH", path, {"Content-Type": "application/json-patch+json"}, body
+        )
+        return response.status
+
+    for path in (f"Observation/{record_id}", "Observation/lab-65", condition):
+        await desk.send("DELETE", path, None, 403)
+    await desk.send("PUT", condition, pulse(subject, 163), 403)
+    assert await test_value(condition, "/valueInteger", 61) == 403
+    assert await test_value(subject, "/birthDate", person("any", "1")["birthDate"]) == 422
+    await desk.record()
+    desk.endpoint.askers.one = author
+    assert sorted(one["valueInteger"] for one in await desk.search(f"Observation?patient={clinic.kept}")) == [
+        61,
+        65,
+    ]
+
+
+async def test_a_result_answers_an_order_in_the_other_account_and_names_the_subscribed_one(clinic):
+    desk, requester, accounts = clinic.desk, clinic.desk.endpoint.askers.one, (clinic.kept, clinic.retired)
+    number = {"system": "urn:oid:2.999.9", "value": "4711"}
+    order = {"resourceType": "ServiceRequest", "status": "active", "intent": "order", "identifier": [number]}
+    await desk.send(
+        "POST", "ServiceRequest", order | {"subject": {"reference": f"Patient/{clinic.kept}"}}, 201
+    )
+    result = pulse(f"Patient/{clinic.retired}", basedOn=[{"identifier": number}])
+    record_id = bytes.fromhex((await desk.send("POST", "Observation", result, 201))[1]["id"])
+    await desk.record()
+    source = Results(
+        desk.writes.charts, mock.AsyncMock(**{"readable.return_value": {record_id}}), clinic.gate
+    )
+    kept, retired = map(bytes.fromhex, accounts)
+    assert await source.news(requester, retired, b"bundle") == []
+    await clinic.merge()
+    assert [record for _, record in await source.news(requester, retired, b"bundle")] == [record_id]
+    evaluator = EventEvaluator(None, {"result": source}, "", int, clinic.gate)
+    event = mock.Mock(patient=retired, focus=f"Observation/{record_id.hex()}")
+    with mock.patch.object(requests, "patients", return_value={kept}):
+        entry = await evaluator._read_focus(mock.Mock(**{"asked.topic": "result"}), requester, event)
+    assert entry.resource["subject"] == {"reference": f"Patient/{clinic.kept}"}
 
 
 async def test_a_deleted_id_looks_unknown_to_a_clinician_who_is_blocked_in_the_other_account(clinic):
