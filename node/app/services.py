@@ -145,7 +145,9 @@ class Services:
         """Declare the jobs that run outside consensus. The status shows their names."""
         kernel, wallet, store = self._kernel, self._resources.wallet, self._resources.executor.store
         optional_jobs = [
-            None if wallet is None else Service("institution's wallet", wallet.run),
+            None
+            if wallet is None
+            else Service("institution's wallet", wallet.run, problem=wallet.problem_code),
             None if wallet is None else KeyActivation(wallet, store).job(),
             None if self.encryption is None else self.encryption.job(),
             None if kernel.reporter is None else Service("evidence reporter", kernel.reporter.run),

@@ -115,7 +115,7 @@ class Eraser:
         self._failures = 0
         self._problem = ""
         self.problem_code = ""
-        """The code of `problem`, for the job's status."""
+        """The code of `problem` or of a rejected attestation, for the job's status."""
         self._undeleted: Undeleted | None = None
         self._patient_error: Exception | None = None
         """The first error of the last round that held back one erasure only."""
@@ -399,6 +399,7 @@ class Eraser:
                 _log.info("erasure.attested", erasure=erasure_id.hex())
             else:
                 _log.warning("erasure.not_attested", erasure=erasure_id.hex(), code=code)
+                self.problem_code = code
                 if is_transient_error(Refused(code)):
                     return
 

@@ -80,6 +80,10 @@ class InstitutionWallet(HeldWallet):
             "problem": self.problem,
         }
 
+    def problem_code(self) -> str:
+        """Return the error code of `problem`, for the job's status."""
+        return self.problem.partition(":")[0]
+
     async def run(self) -> None:
         """Poll the files until cancelled.
 

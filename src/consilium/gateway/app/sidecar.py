@@ -78,13 +78,7 @@ async def connect_sidecar(
             )
         )
         recorder = None
-        jobs = [
-            Service(
-                "wallet",
-                sidecar.institution.run,
-                problem=lambda: sidecar.institution.problem.partition(":")[0],
-            )
-        ]
+        jobs = [Service("wallet", sidecar.institution.run, problem=sidecar.institution.problem_code)]
         if is_recording and recorder_process:
             setup = RecorderSetup(
                 sidecar.config, sidecar.genesis, sidecar.node, sidecar.custodians, pipeline.leases.holder

@@ -370,7 +370,7 @@ async def test_a_failed_attestation_stays_pending_until_the_ledger_has_it(
     submitter = author.submitter
     submitter.code = "rpc.timeout"
     await author.eraser.round()
-    assert author.owed.pending_ids() == [ERASURE]
+    assert (author.owed.pending_ids(), author.eraser.problem_code) == ([ERASURE], "rpc.timeout")
     chain.attest(ERASURE, submitter.institution)  # it was decided after all
     await author.eraser.round()
     assert (len(submitter.submitted), author.owed.pending_ids()) == (1, [])

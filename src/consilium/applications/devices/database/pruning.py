@@ -6,6 +6,7 @@ A reading that arrives after its day was pruned gets a separate record in the ch
 
 from __future__ import annotations
 
+from datetime import date
 from typing import TYPE_CHECKING, Final
 
 from consilium.applications.devices.contract import MINUTE_MS
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 KEPT_MS: Final = 400 * DAY_MS
 KEPT_MS_MIN: Final = 35 * DAY_MS
 ROWS_AT_ONCE: Final = 50_000
+_ORDINAL_OF_1970: Final = date(1970, 1, 1).toordinal()
 
 
 def prune(
@@ -27,15 +29,17 @@ def prune(
 ) -> None:
     """Delete the next part of the data that is older than `retention_ms`.
 
-    With `keeps_unrecorded`, a patient's readings stay while one of her expired days awaits its record.
+    With `keeps_unrecorded`, the readings around a day stay while it awaits its record.
     """
     before_ms = now_ms - retention_ms
     readings, entries, batches, days = tables.READINGS, tables.ENTRIES, tables.BATCHES.c, tables.DAYS
     cutoff_day = day_of(before_ms, Days.of(transaction).zone).toordinal()
     is_unrecorded = sa.or_(days.c.due_ms.is_not(None), days.c.going.is_not(None))
-    awaits_record = sa.exists().where(
-        days.c.patient == readings.c.patient, days.c.day <= cutoff_day, is_unrecorded
-    )
+    utc_day = readings.c.moment_ms // DAY_MS + _ORDINAL_OF_1970
+    is_own_day = days.c.day.between(
+        utc_day - 1, utc_day + 1
+    )  # The institution's day is at most one day apart.
+    awaits_record = sa.exists().where(days.c.patient == readings.c.patient, is_own_day, is_unrecorded)
     expired_query = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms)
     if keeps_unrecorded:
         expired_query = expired_query.where(~awaits_record)
