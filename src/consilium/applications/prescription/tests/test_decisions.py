@@ -371,7 +371,8 @@ async def _stop_in_a_linked_account(town: Town) -> None:
     await town.cluster.wait_level()
     doctor, reason = town.doctors[PRACTICE], {"Access-Reason": "Her earlier account"}
     orders = await doctor.get(f"/fhir/MedicationRequest?patient={linked.id}", headers=reason)
-    record = f"MedicationRequest/{of_type(orders.json, 'MedicationRequest')[0]['id']}"
+    (digoxin,) = [one for one in of_type(orders.json, "MedicationRequest") if "Digoxin" in json.dumps(one)]
+    record = f"MedicationRequest/{digoxin['id']}"
     await LOCAL_POLL.poll(
         lambda: doctor.get(f"/fhir/Patient/{town.patient}"), lambda reply: linked.id in reply.text
     )
