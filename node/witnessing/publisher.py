@@ -93,7 +93,7 @@ class Publisher:
             wait_first=False,
             prepare=prepare,
             clean_up=stack.aclose,
-            problem=lambda: "jobs.failing" if self._warning else "",
+            problem=lambda: "witness.overdue" if self._warning else "",
         )
 
     async def load(self) -> None:

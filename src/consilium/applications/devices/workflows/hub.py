@@ -176,9 +176,11 @@ class Gateway:
             elif self._recorder is not None:
                 daily_records = await record_due(self._recorder, self._database, self._owner, now_ms)
             if self._retention is not None and (retention_ms := await self._retention()) is not None:
-                is_recorder = self._recorder is not None
+                shows_failed_days = self._recorder is not None and job_items is not None
                 await self._database.change(
-                    partial(prune, now_ms=now_ms, retention_ms=retention_ms, keeps_unrecorded=is_recorder)
+                    partial(
+                        prune, now_ms=now_ms, retention_ms=retention_ms, keeps_unrecorded=shows_failed_days
+                    )
                 )
         return TickResult(root_count, alert_count, daily_records)
 
