@@ -40,7 +40,7 @@ class BoundedCache(LRUCache[_K, _V]):
 
 
 class ExpiringCache(TTLCache[_K, _V]):
-    """A `BoundedCache` in which each entry also expires `life_s` after it was last stored."""
+    """A mapping with the limits of a `BoundedCache`. Each entry also expires `life_s` after it was last stored."""
 
     def __init__(
         self,
