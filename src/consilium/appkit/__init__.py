@@ -165,7 +165,7 @@ if TYPE_CHECKING:
     from consilium.runtime.lazy_exports import lazy_module
     from consilium.runtime.periodic import periodically
     from consilium.runtime.retry import CONFLICT, LOCAL_WAIT, Retry
-    from consilium.runtime.transient_errors import Nature, nature_of
+    from consilium.runtime.transient_errors import Nature, is_unanswered, nature_of
 else:
     __getattr__ = lazy_exports(__name__)
 
@@ -295,6 +295,7 @@ __all__ = [
     "institution",
     "is_duration",
     "is_strict",
+    "is_unanswered",
     "lazy_group",
     "lazy_module",
     "listing",

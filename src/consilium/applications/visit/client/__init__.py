@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import Nature, Waits, hooks, nature_of
+from consilium.appkit import Waits, hooks, is_unanswered
 from consilium.applications.visit import contract
 from consilium.applications.visit.client.queries import (
     DAYS_MAX,
@@ -472,7 +472,7 @@ async def notes_with_choices(
             try:
                 return details.id, await _fetch_note(session, details, own)
             except Refused as refusal:
-                if nature_of(refusal) is Nature.OUTAGE or refusal.code == "rpc.internal":
+                if is_unanswered(refusal):
                     raise
                 return details.id, None
 
