@@ -384,14 +384,18 @@ class Eraser:
         elif self._undeleted is not None:
             self._note_problem(self._undeleted)
         else:
-            self._problem, self.problem_code, self._failures = "", "", 0
-        await self._attest(completed_erasures)
+            self._problem, self._failures = "", 0
+        # The last code stays while an attestation waits, which can take until its timeout.
+        if (rejection_code := await self._attest(completed_erasures)) or not self._problem:
+            self.problem_code = rejection_code
         if error is not None and not isinstance(error, Refused):
             raise error
 
-    async def _attest(self, erasure_ids: Sequence[bytes]) -> None:
+    async def _attest(self, erasure_ids: Sequence[bytes]) -> str:
+        """Attest erasures, and return the code of the last rejection, or an empty string."""
+        rejection_code = ""
         if self._submitter is None:
-            return
+            return rejection_code
         for erasure_id in erasure_ids:
             code = await self._submitter.submit(operation("erasure.attest", AttestErasure(erasure_id)))
             if code in ATTESTED_CODES:
@@ -399,9 +403,10 @@ class Eraser:
                 _log.info("erasure.attested", erasure=erasure_id.hex())
             else:
                 _log.warning("erasure.not_attested", erasure=erasure_id.hex(), code=code)
-                self.problem_code = code
+                self.problem_code = rejection_code = code
                 if is_transient_error(Refused(code)):
-                    return
+                    break
+        return rejection_code
 
     def _note_problem(self, refusal: Refused) -> None:
         if str(refusal) != self._problem:

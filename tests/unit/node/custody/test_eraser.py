@@ -371,8 +371,17 @@ async def test_a_failed_attestation_stays_pending_until_the_ledger_has_it(
     submitter.code = "rpc.timeout"
     await author.eraser.round()
     assert (author.owed.pending_ids(), author.eraser.problem_code) == ([ERASURE], "rpc.timeout")
+    codes_while_waiting = []
+
+    async def submit(_operation):
+        codes_while_waiting.append(author.eraser.problem_code)
+        return "rpc.timeout"
+
+    submitter.submit = submit
+    await author.eraser.round()
     chain.attest(ERASURE, submitter.institution)  # it was decided after all
     await author.eraser.round()
+    assert (codes_while_waiting, author.eraser.problem_code) == (["rpc.timeout"], "")
     assert (len(submitter.submitted), author.owed.pending_ids()) == (1, [])
 
 
