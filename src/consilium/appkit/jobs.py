@@ -10,7 +10,7 @@ If `send_reminder` raises an exception, operators see that recall in `consilium 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -19,6 +19,7 @@ from consilium.runtime.retry import Retry
 if TYPE_CHECKING:
     from consilium.appkit.route_context import JobContext
     from consilium.database.item_ids import ItemId
+    from consilium.database.jobs import BatchWork
 
 RETRY_SOON: Final = Retry(first_s=1.0, max_s=10.0)
 ITEM_TIMEOUT_S: Final = 60.0
@@ -42,6 +43,12 @@ class JobItems:
         from consilium.database.jobs import item_loop
 
         return new_items_max + await item_loop.failure_count(self.context.database, self.name)
+
+    def in_batches(self, handle: Callable[[Sequence[bytes]], Awaitable[object]]) -> BatchWork:
+        """Return work on encoded items that a run lists only once, such as events. It stores those that fail."""
+        from consilium.database.jobs import BatchWork
+
+        return BatchWork(self.context.database, self.name, handle, lambda: self.context.session.clock_ms)
 
     async def forget_failures(self) -> None:
         """Forget the list's failed items. Call this instead of `for_each` while a setting turns the work off."""

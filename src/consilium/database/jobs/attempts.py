@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
+from consilium.database.connection import Database
+from consilium.database.jobs import failed_items
+from consilium.database.jobs.failed_items import JobItem
 from consilium.ledger.errors import Refused, sole_error
 from consilium.runtime import transient_errors
-from consilium.runtime.jobs import in_own_task
+from consilium.runtime.jobs import JobProgress, in_own_task
 
 ITEM_TIMEOUT_S: Final = 60.0
 CLAIM_MARGIN_S: Final = 10.0
@@ -38,3 +41,46 @@ def is_outage(error: BaseException | None) -> bool:
 def claim_until_ms(now_ms: int, timeout_s: float) -> int:
     """Return the time until which other processes leave an item alone. After a crash, they take it up then."""
     return now_ms + round((timeout_s + CLAIM_MARGIN_S) * 1_000)
+
+
+async def retry_stored_items(
+    database: Database,
+    progress: JobProgress,
+    retry: Callable[[JobItem], Awaitable[object]],
+    clock_ms: Callable[[], int],
+    timeout_s: float,
+) -> bool:
+    """Claim and try a job's stored items that are due. Return False if an outage has interrupted this.
+
+    `retry` must call `failed_items.finish` once it has succeeded.
+    """
+
+    def has_due_item() -> bool:
+        with database.read() as transaction:
+            return bool(failed_items.due(transaction, progress.status.name, clock_ms()))
+
+    def claim() -> JobItem | None:
+        now_ms = clock_ms()
+        with database.write() as transaction:
+            for row in failed_items.due(transaction, progress.status.name, now_ms):
+                item = failed_items.item_of(transaction, row)
+                if not row.is_discarded:
+                    failed_items.reschedule(transaction, item, claim_until_ms(now_ms, timeout_s))
+                    return item
+                failed_items.finish(transaction, item)
+        return None
+
+    def record_failure(item: JobItem, error: BaseException) -> None:
+        with database.write() as transaction:
+            if failed_items.find(transaction, item) is not None:
+                failed_items.record(transaction, item, error, clock_ms())
+
+    while await database.query_grouped(has_due_item):
+        if (item := await database.run(claim)) is None:
+            continue
+        if (error := await attempt(retry(item), timeout_s)) is not None:
+            progress.note_item_failure(error)
+            await database.run(record_failure, item, error)
+            if is_outage(error):
+                return False
+    return True

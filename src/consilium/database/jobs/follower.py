@@ -19,8 +19,8 @@ from consilium.database.jobs.attempts import (
     ITEM_TIMEOUT_S,
     REVISIT_EVERY_S,
     attempt,
-    claim_until_ms,
     is_outage,
+    retry_stored_items,
 )
 from consilium.database.jobs.failed_items import JobItem
 from consilium.ledger.execution import Event
@@ -191,27 +191,10 @@ class Follower(Generic[_Findings]):
 
     async def _revisit(self) -> None:
         """Try the stored events that are due."""
-        read_due = partial(failed_items.due, job=self.name)
-        while await self.database.query_grouped(self._read, partial(read_due, now_ms=self.clock_ms())):
-            if (item := await self.database.run(self._claim)) is None:
-                continue
-            if (error := await attempt(self._retry(item), self.timeout_s)) is not None:
-                self._progress.note_item_failure(error)
-                await self.database.run(self._record_failure, item, error)
-                if is_outage(error):
-                    return
-        self._progress.note_success()
-
-    def _claim(self) -> JobItem | None:
-        now_ms = self.clock_ms()
-        with self.database.write() as transaction:
-            for row in failed_items.due(transaction, self.name, now_ms):
-                item = failed_items.item_of(transaction, row)
-                if not row.is_discarded:
-                    failed_items.reschedule(transaction, item, claim_until_ms(now_ms, self.timeout_s))
-                    return item
-                failed_items.finish(transaction, item)
-        return None
+        if await retry_stored_items(
+            self.database, self._progress, self._retry, self.clock_ms, self.timeout_s
+        ):
+            self._progress.note_success()
 
     async def _retry(self, item: JobItem) -> None:
         stored = msgspec.msgpack.decode(item.payload, type=_StoredEvent)
@@ -228,8 +211,3 @@ class Follower(Generic[_Findings]):
         await self.database.run(finish)
         if findings:
             self.on_applied()
-
-    def _record_failure(self, item: JobItem, error: BaseException) -> None:
-        with self.database.write() as transaction:
-            if failed_items.find(transaction, item) is not None:
-                failed_items.record(transaction, item, error, self.clock_ms())

@@ -1,7 +1,8 @@
 """Fill the auditor's tables from the ledger's events and from the node's log of local reads.
 
 A batch and its cursor are stored in one transaction, and only if the cursor has not moved. Any gateway can therefore
-add the next batch, and each entry counts once, whatever crashes or is restored.
+add the next batch, and each entry counts once, whatever crashes or is restored. If a batch fails, its bad entries are
+set aside, and every answer admits the gap until they have succeeded.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from consilium.client import rpc as node_rpc
@@ -23,6 +25,8 @@ from consilium.client.session import Session
 from consilium.contracts.access import treatment
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import Database, care_relationships
+from consilium.database.jobs import BatchWork
+from consilium.database.jobs.attempts import ITEM_TIMEOUT_S, attempt, is_outage
 from consilium.gateway.oversight import access_tables, accesses
 from consilium.gateway.oversight.access_tables import Cursor
 from consilium.gateway.oversight.accesses import Access, Part
@@ -30,8 +34,9 @@ from consilium.gateway.oversight.event_scan import next_event_ms
 from consilium.gateway.oversight.flags import BASELINE_DAYS, is_treating, needs_relationship
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 
+JOB: Final = "audit.accesses"
 INTERVAL_S: Final = 10.0
 BATCH_EVENTS: Final = 1_000
 REQUEST_BATCHES_MAX: Final = 5
@@ -46,6 +51,11 @@ _LOG_UNAVAILABLE: Final = ("readings.", "rpc.unknown_method", "rpc.unauthorised"
 """The answers of a node that has no usable log for this gateway."""
 
 
+class _StoredEvent(msgspec.Struct, frozen=True):
+    bookmark: str
+    event: Event
+
+
 @dataclass
 class AccessIndexer:
     """Adds new accesses to the tables. Its methods raise Refused `rpc.*` and `database.*`."""
@@ -58,6 +68,8 @@ class AccessIndexer:
 
     async def run(self) -> None:
         """Add batches of both sources in turn, until the tables are current."""
+        for source in ("ledger", "local"):
+            await self._entry_work(source).retry_due()
         is_current = False
         while not is_current:
             is_current = all([await self.add_events(), await self.add_local_reads()])
@@ -73,12 +85,13 @@ class AccessIndexer:
             "local": await _add_some(self.add_local_reads),
         }
         cursors = {source: await self._cursor(source) for source in is_current}
+        has_failures = {source: await self._entry_work(source).has_failures() for source in is_current}
 
         def lacks(source: str, times: range) -> bool:
             cursor = cursors[source]
             is_behind = not is_current[source] and cursor.time_ms - CLOCK_SKEW_MS_MAX < times.stop
             has_hole = any(start < times.stop and times.start <= end for start, end in cursor.holes)
-            return is_behind or has_hole or (source == "local" and self.has_local_gap)
+            return is_behind or has_hole or has_failures[source] or (source == "local" and self.has_local_gap)
 
         baseline = range(period.start - BASELINE_DAYS * DAY_MS, period.start)
         gaps = {source: lacks(source, period) for source in cursors}
@@ -102,9 +115,19 @@ class AccessIndexer:
                 bookmark.at(events[-1].cursor),
                 replace(cursor, time_ms=events[-1].event.time_ms),
             )
-        parts, releases = await asyncio.to_thread(accesses.from_events, events)
+
+        def encoded_events() -> list[tuple[bytes, bytes | None]]:
+            stored_events = (_StoredEvent(str(bookmark.at(entry.cursor)), entry.event) for entry in events)
+            return [(msgspec.msgpack.encode(entry), entry.event.subjects[0]) for entry in stored_events]
+
         cursor = replace(cursor, bookmark=str(bookmark))
-        is_stored = await self._store("ledger", (stored, cursor), parts, releases, discarded_height)
+        is_stored = await self._store(
+            "ledger",
+            (stored, cursor),
+            partial(accesses.from_events, events),
+            encoded_events,
+            discarded_height,
+        )
         return is_stored and len(events) < BATCH_EVENTS
 
     async def add_local_reads(self) -> bool:
@@ -138,8 +161,13 @@ class AccessIndexer:
             # The log ends with entries of another kind, so only a time can mark the position safely.
             since_ms = (now_ms // CLOCK_SKEW_MS_MAX - 1) * CLOCK_SKEW_MS_MAX
             cursor = Cursor(cursor.time_ms, since_ms=max(stored.since_ms, since_ms))
-        parts = await asyncio.to_thread(lambda: [accesses.from_reading(reading) for reading in reads])
-        return await self._store("local", (stored, cursor), parts) and page.next is None
+        is_stored = await self._store(
+            "local",
+            (stored, cursor),
+            lambda: ([accesses.from_reading(reading) for reading in reads], []),
+            lambda: [(codec.encode(reading), reading.patient) for reading in reads],
+        )
+        return is_stored and page.next is None
 
     async def _add_newest_events(self) -> bool:
         await wait_until_visible(self.session.rpc)
@@ -152,16 +180,58 @@ class AccessIndexer:
         self,
         source: str,
         cursors: tuple[Cursor, Cursor],
-        parts: Sequence[Part] = (),
-        releases: Sequence[accesses.Release] = (),
+        describe: Callable[[], tuple[list[Part], list[accesses.Release]]] = lambda: ([], []),
+        encode: Callable[[], list[tuple[bytes, bytes | None]]] = list,
         discarded_height: int | None = None,
     ) -> bool:
+        """Store a batch with its cursor. `describe` returns its accesses, and `encode` its entries for `BatchWork`."""
         if cursors[0] == cursors[1]:
             return True
+        advance = partial(self.database.run, access_tables.advance, self.database, source)
+        work, is_stored = self._entry_work(source), False
+
+        async def store_at_once() -> None:
+            nonlocal is_stored
+            parts, releases = await asyncio.to_thread(describe)
+            await self._mark_unrelated(parts)
+            is_stored = await advance(cursors, parts, releases, discarded_height)
+
+        if not await work.has_failures():
+            if (error := await attempt(store_at_once(), ITEM_TIMEOUT_S)) is None:
+                return is_stored
+            if is_outage(error):
+                raise error
+        if not await advance((cursors[0], cursors[0]), (), (), discarded_height):
+            return False
+        await work.add(await asyncio.to_thread(encode))
+        return await advance(cursors)
+
+    def _entry_work(self, source: str) -> BatchWork:
+        add_entries = partial(self._add_entries, source)
+        return BatchWork(self.database, f"{JOB}.{source}", add_entries, lambda: self.session.clock_ms)
+
+    async def _add_entries(self, source: str, payloads: Sequence[bytes]) -> None:
+        """Add encoded entries without moving the cursor. The tables skip an entry that they have."""
+        if source == "local":
+            readings = (codec.decode(payload, OwnReading, LINE_BYTES_MAX) for payload in payloads)
+            parts = await asyncio.to_thread(lambda: [accesses.from_reading(reading) for reading in readings])
+            releases: list[accesses.Release] = []
+        else:
+            entries = [msgspec.msgpack.decode(payload, type=_StoredEvent) for payload in payloads]
+            events = [
+                node_rpc.EventAt(Bookmark.parse(entry.bookmark).position, entry.event) for entry in entries
+            ]
+            # A quorum recovery may have discarded the block of an event that was set aside.
+            if (await Bookmark.resume(self.session.rpc, entries[0].bookmark)).position != events[0].cursor:
+                return
+            parts, releases = await asyncio.to_thread(accesses.from_events, events)
         await self._mark_unrelated(parts)
-        return await self.database.run(
-            access_tables.advance, self.database, source, cursors, parts, releases, discarded_height
-        )
+
+        def add() -> None:
+            with self.database.write() as transaction:
+                access_tables.add(transaction, parts, releases)
+
+        await self.database.run(add)
 
     async def _mark_unrelated(self, parts: Sequence[Part]) -> None:
         """Mark the reads that no relationship covered. Only the reader's own institution can know that (ADR 177)."""

@@ -34,13 +34,14 @@ from consilium.database import member_notices
 
 ADA, BEN, CLINIC = b"a" * 16, b"b" * 16, b"c" * 16
 WITHOUT_ITEMS = {
-    "audit.accesses": "It stores batches of the ledger in order, and reports admit the part that is missing.",
+    "audit.accesses": "It uses `BatchWork`, and `test_access_indexer.py` covers its failures.",
     "claims.payment-instructions": "It copies one setting.",
     "messages.expire": "It deletes expired uploads in one transaction.",
     "prescription.sweep": "It deletes expired drafts in one transaction.",
     "recovery.expire": "It deletes expired invitations in one transaction.",
+    "vaccination.revocations": "It uses `BatchWork`, and `test_revocation.py` covers its failures.",
 }
-"""The jobs that succeed or fail as a whole, each with the reason."""
+"""The jobs that list no items, each with the reason."""
 CASES = {}
 
 

@@ -18,6 +18,7 @@ from consilium.client.rpc.readings import ReadsPage
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import care_relationships
+from consilium.database.jobs import failed_items
 from consilium.gateway.oversight import access_indexer, access_search, access_tables, audit, audit_export
 from consilium.gateway.oversight.access_indexer import AccessIndexer
 from consilium.gateway.oversight.access_search import Person
@@ -343,3 +344,59 @@ async def test_the_auditor_finds_the_last_of_100_000_accesses_in_a_week_with_its
         assert (found["total"], found["gaps"]) == (total, [])
         assert (last.patient, last.flags) == (ADA.hex(), ["relationship"])
         assert [(flag["rule"], flag["reader"]) for flag in found["flags"]] == [("relationship", LEE.hex())]
+
+
+@pytest.mark.parametrize("error", [KeyError("a bug"), Refused("rpc.request_too_large")], ids=["bug", "final"])
+async def test_a_bad_entry_holds_only_its_patient_and_answers_admit_the_gap(node, indexer, database, error):
+    def fail_for_ada(transaction, parts, releases=()):
+        if any(part.access.patient == ADA.hex() for part in parts):
+            raise error
+        add(transaction, parts, releases)
+
+    def rows():
+        return sorted((row.source, row.patient, row.released) for row in search(database).accesses)
+
+    add, request = access_tables.add, node.decide(ADA)
+    node.decide(BEN)
+    for patient in (ADA, BEN):
+        node.read_locally(patient)
+    with mock.patch.object(access_tables, "add", fail_for_ada):
+        await indexer.run()
+        node.release(ADA, request, 250)
+        node.decide(numbered_id(9))
+        assert await indexer.catch_up(WEEK) == ["ledger", "local", "baseline"]
+    assert {patient for _, patient, _ in rows()} == {BEN.hex(), numbered_id(9).hex()}
+    with database.read() as transaction:
+        assert [item.state for item in failed_items.oldest(transaction, "", 0, 9)] == [
+            "failed",
+            "failed",
+            "held",
+        ]
+    indexer.session.clock_ms += DAY_MS
+    await indexer.run()
+    assert [row for row in rows() if row[1] == ADA.hex()] == [
+        ("ledger", ADA.hex(), 250),
+        ("local", ADA.hex(), 2),
+    ]
+    assert await indexer.catch_up(WEEK) == []
+
+
+@pytest.mark.parametrize("ending", ["recovery", "erasure"])
+async def test_an_entry_that_was_set_aside_ends_with_its_block_or_its_patient(
+    node, indexer, database, ending
+):
+    node.decide(BEN)
+    await indexer.run()
+    node.decide(ADA)
+    with mock.patch.object(indexer, "_mark_unrelated", side_effect=KeyError):
+        await indexer.run()
+    if ending == "recovery":
+        node.recover(1)
+    else:
+        database.erase(ADA, [failed_items.SCHEMA])
+    indexer.session.clock_ms += DAY_MS
+    await indexer.run()
+    assert ([row.patient for row in search(database).accesses], await indexer.catch_up(WEEK)) == (
+        [BEN.hex()],
+        [],
+    )

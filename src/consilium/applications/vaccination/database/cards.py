@@ -80,6 +80,14 @@ def attested(
     return [(row.rid, transaction.unpack(row.reference, CertificateReference)) for row in rows]
 
 
+def references_of(
+    revocation_ids: Collection[str], transaction: DatabaseTransaction
+) -> list[CertificateReference]:
+    """Return the certificate versions that some cards cover. No index serves this, so use it only after a failure."""
+    rows = transaction.execute(ATTESTED.select().where(ATTESTED.c.rid.in_(revocation_ids))).all()
+    return [transaction.unpack(row.reference, CertificateReference) for row in rows]
+
+
 def revoke(transaction: DatabaseTransaction, certificate_hash: bytes, revocation_id: str) -> None:
     """Add a card to its key's revocation list. This is idempotent.
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import Role, Routes
+from consilium.appkit import Job, Role, Routes
 from consilium.applications.vaccination.routes import cards, fhir_certify, hl7_certify, worklist
 from consilium.applications.vaccination.routes.settings import Settings
+from consilium.applications.vaccination.workflows import revocation
 
 ROUTES: Final = Routes(
     permissions={
@@ -36,4 +37,5 @@ ROUTES: Final = Routes(
         "vaccination.withdrawn": 409,
     },
     routes=(*cards.ROUTES, *fhir_certify.ROUTES, *hl7_certify.ROUTES, *worklist.ROUTES),
+    jobs=(Job(revocation.JOB, revocation.INTERVAL_S, revocation.catch_up),),
 )

@@ -82,10 +82,10 @@ async def download(context: Context, request: Request) -> Response:
 async def verify(context: Context, request: Request) -> dict[str, Any]:
     """Verify presented cards against the operator's trust list and this institution's own keys. Nothing is stored."""
     registry, now_s = DoseRegistry(context), context.session.clock_ms / 1000
-    await registry.catch_up()
     institution_name = context.institution_name(context.session.identity)
     presented = await asyncio.to_thread(inputs.read, request.body)
     revocation_ids = await asyncio.to_thread(_revocation_ids, presented)
+    await registry.catch_up(revocation_ids)
     own_issuer = await registry.store.run(
         lambda transaction: _own_issuer(transaction, registry.iss, institution_name, revocation_ids)
     )

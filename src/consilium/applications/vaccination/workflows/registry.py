@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from consilium.appkit import Context, LazyStore
 from consilium.applications.vaccination import client, contract
-from consilium.applications.vaccination.database import doses
+from consilium.applications.vaccination.database import cards, doses
 from consilium.applications.vaccination.database.cards import IssuedCard
 from consilium.applications.vaccination.errors import UNKNOWN_DOSE
 from consilium.applications.vaccination.formats.health_cards import claims, inputs, qr_codes, trust
@@ -68,11 +68,14 @@ class DoseRegistry:
         """Return the function that finds the secrets of a dose's patient."""
         return partial(self.store.patient_secrets, account=dose.account)
 
-    async def catch_up(self) -> None:
-        """Update the stored doses and cards with the certificate withdrawals and corrections that the ledger has
-        recorded.
+    async def catch_up(self, revocation_ids: Collection[str] = ()) -> None:
+        """Update the stored doses and cards with the withdrawals and corrections that the ledger has recorded.
+
+        If that fails for one of the cards with these ids, raise its error, so that the card does not seem valid.
         """
-        await revocation.catch_up(self.session, self.store)
+        if not await revocation.catch_up(self.context) and revocation_ids:
+            references = await self.store.run(partial(cards.references_of, revocation_ids))
+            await revocation.recheck(self.session, self.store, references)
 
     @asynccontextmanager
     async def locked(self, account: bytes) -> AsyncIterator[list[bytes]]:

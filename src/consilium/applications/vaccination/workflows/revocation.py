@@ -1,7 +1,8 @@
 """Keep the stored doses and the revocation lists consistent with the certificates on the ledger.
 
 A certificate can be withdrawn or corrected by any program that has the institution's key. `catch_up` therefore
-follows the ledger's events, and every reader of the store calls it first.
+follows the ledger's events, and every reader of the store calls it first. A certificate that cannot be revoked
+here becomes a failed item of the job `vaccination.revocations`, and affects only its own cards.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Final
 import msgspec
 import sqlalchemy as sa
 
-from consilium.appkit import LazyStore
+from consilium.appkit import JobContext, JobItems, LazyStore
 from consilium.applications.vaccination import contract
 from consilium.applications.vaccination.database import cards, doses
 from consilium.applications.vaccination.database.schema import BOOKMARK
@@ -24,10 +25,18 @@ from consilium.database import DatabaseTransaction
 
 SCHEMA_MODULE: Final = "consilium.applications.vaccination.database.schema"
 EVENTS_PER_BATCH: Final = 500
+JOB: Final = "revocations"
+INTERVAL_S: Final = 60.0
 
 
-async def catch_up(session: Session, store: LazyStore) -> None:
-    """Revoke the cards and doses whose certificates have been withdrawn or corrected. Raises Refused `rpc.*`."""
+async def catch_up(context: JobContext) -> bool:
+    """Revoke the cards and doses whose certificates have been withdrawn or corrected.
+
+    Return False if that has failed for some certificate. Raises Refused during an outage.
+    """
+    session, store = context.session, LazyStore(context.database, SCHEMA_MODULE)
+    work = JobItems(context, f"vaccination.{JOB}").in_batches(partial(_reconcile, session, store))
+    await work.retry_due()
     saved_position = await store.run(
         lambda transaction: transaction.execute(sa.select(BOOKMARK.c.position)).scalar()
     )
@@ -37,7 +46,7 @@ async def catch_up(session: Session, store: LazyStore) -> None:
     subjects: set[bytes] = set()
 
     async def save() -> None:
-        await _reconcile(session, store, subjects)
+        await work.add([(subject, None) for subject in sorted(subjects)])
         subjects.clear()
         if (position := str(bookmark.at(cursor.position))) != saved_position:
             row = {"one": 1, "position": position}
@@ -48,6 +57,7 @@ async def catch_up(session: Session, store: LazyStore) -> None:
             await save()
         subjects.update(ledger_event.event.subjects)
     await save()
+    return not await work.has_failures()
 
 
 async def recheck(session: Session, store: LazyStore, references: Collection[CertificateReference]) -> bool:
