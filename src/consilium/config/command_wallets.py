@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 from threading import Event, Thread
@@ -32,7 +32,7 @@ class _CommandWallet(InstitutionWallet):
     __slots__ = ("__weakref__",)
 
     def _report_problem(self, problem: str) -> None:
-        sys.stderr.write(f"warning: the changed wallet cannot be opened, so the old keys remain: {problem}\n")
+        _warn_of_old_keys(problem)
 
     def _report_new_key(self) -> None:
         """Say nothing, because the command continues as before."""
@@ -49,10 +49,18 @@ class _FileWallet(HeldWallet):
 
     def reload_if_changed(self) -> None:
         """Try each version of the file once. If it cannot be opened, the old keys remain."""
-        with suppress(OSError, Refused):
+        try:
             if self.is_following and (marker := change_marker(self._path)) != self._marker:
                 self._marker = marker
                 self.adopt_keys(wallets.load(self._path, self._passphrase))
+        except OSError:
+            pass  # Another process is replacing the file.
+        except Refused as refusal:
+            _warn_of_old_keys(str(refusal))
+
+
+def _warn_of_old_keys(problem: str) -> None:
+    sys.stderr.write(f"warning: the changed wallet cannot be opened, so the old keys remain: {problem}\n")
 
 
 @contextmanager
