@@ -13,7 +13,7 @@ from consilium.applications.prescription.tests import simulation as prescription
 from consilium.client.operations.network.history import accesses_of
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation import runner
-from consilium.testkit.simulation.actions import inputs, people
+from consilium.testkit.simulation.actions import families, inputs, operations, people
 from consilium.testkit.simulation.callers import HttpRefusal
 from consilium.testkit.simulation.workplaces import employ
 
@@ -249,6 +249,38 @@ async def a_death_in_a_linked_account_suspends_visits_until_the_link_ends(region
     (await desk.post("/apps/visit/walk-ins", walk_in)).accepted()
 
 
+async def a_guardian_of_one_account_gets_nothing_from_the_other(region):
+    world = region.world
+    await region.enrol_linked("Gia", "Gina")
+    await region.enrol("Greta", "North", [])
+    await region.write("South", "Gia", ALLERGY | {"code": {"text": "Latex"}})
+    await region.write("South", "Gina", ALLERGY)
+    await families.Appoint("Gia", "Greta", "guardian", 8).run(world)
+    await region.wait()
+
+    async def chart_of(account):
+        chart = await sdk.charts.read_chart(
+            world.session("Greta"), world.nodes, "PATRQT", world.identity(account)
+        )
+        return b"".join(record.payload for record in chart)
+
+    chart = await chart_of("Gia")
+    assert (b"Latex" in chart, b"Penicillin" in chart, await chart_of("Gina")) == (True, False, b"")
+
+
+async def a_restore_keeps_the_chart_and_the_block_of_a_linked_patient(region):
+    await operations.BackUp("North").run(region.world)
+    await region.enrol_linked("Hedy", "Hedwig")
+    await region.write("South", "Hedwig", ALLERGY)
+    assert all(allergies_in(reply) for reply in await region.views("Hedy"))
+    await operations.Restore("North").run(region.world)
+    await region.wait()
+    assert all(len(allergies_in(reply)) == 1 for reply in await region.views("Hedy"))
+    await region.consent("Hedwig", "North-prescriber", "deny")
+    reply = await region.doctor("North").get(f"/fhir/AllergyIntolerance?patient={region.id('Hedy')}")
+    assert reply.status == 403, reply.text
+
+
 SCENARIOS = (
     the_chart_has_a_linked_allergy_only_under_its_own_consent,
     a_read_by_id_after_a_restart_is_logged_like_the_search,
@@ -256,6 +288,8 @@ SCENARIOS = (
     a_block_in_a_linked_account_holds_after_a_restart,
     a_referral_waits_for_a_block_that_only_the_sender_knows,
     a_death_in_a_linked_account_suspends_visits_until_the_link_ends,
+    a_guardian_of_one_account_gets_nothing_from_the_other,
+    a_restore_keeps_the_chart_and_the_block_of_a_linked_patient,
 )
 
 

@@ -43,6 +43,7 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
+from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
 from consilium.gateway.consent.accounting import AccountingCache
@@ -222,7 +223,8 @@ async def serve(
     def clock_ms() -> int:
         return session.clock_ms
 
-    foreign_charts = ForeignCharts(session, clock_ms)
+    served_ids = await asyncio.to_thread(ServedIds, hospital.database)
+    foreign_charts = ForeignCharts(session, clock_ms, served_ids)
     journal = await asyncio.to_thread(IntakeJournal, hospital.database)
     limits, reasons = await asyncio.to_thread(LedgerLimits, session, hospital.database), None
     if context.is_strict or settings.require_reason:
@@ -237,7 +239,7 @@ async def serve(
         ),
         require_reason=None if reasons is None else reasons.require,
     )
-    database, accountings = hospital.database, AccountingCache()
+    database, accountings = hospital.database, AccountingCache(served_ids=served_ids)
     roles = await asyncio.to_thread(StaffRoles, database)
 
     async def assignment_of(practitioner: bytes) -> Assignment:
@@ -251,6 +253,7 @@ async def serve(
     gate = Gate(
         limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad, policy, reasons
     )
+    gate.served_ids = served_ids
     stores = await asyncio.to_thread(
         EndpointStores, hospital, session, context.ingestion_queue, charts, accountings, gate, clock_ms
     )

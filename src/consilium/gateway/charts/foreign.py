@@ -10,12 +10,14 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from itertools import chain
 from typing import Final
 
 from consilium.appkit.hooks import FOREIGN_READERS, ForeignReaders
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.session import Session
 from consilium.gateway.charts.records import ChartReader, ReadChart
+from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.core.requester import NETWORK_BYTES, FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_node_error, is_transient_error
@@ -26,7 +28,8 @@ TIMEOUT_S: Final = 40.0
 class ForeignCharts:
     """Reads other networks' charts as the requester's practitioner."""
 
-    def __init__(self, institution: Session, clock_ms: Callable[[], int]) -> None:
+    def __init__(self, institution: Session, clock_ms: Callable[[], int], served_ids: ServedIds) -> None:
+        self._served_ids = served_ids
         self._institution = institution
         self._clock_ms = clock_ms
         self._readers: ForeignReaders | None = None
@@ -56,7 +59,10 @@ class ForeignCharts:
                 )
             finally:
                 reader.openings.close_others()  # No event would end an opening that continued in the background.
-            return replace(chart, chart=replace(chart.chart, is_loading=False))
+        entries = chain(chart.chart, *chart.chart.older.values())
+        record_ids = (record_id for entry in entries for record_id in (entry.id, entry.record.hex()))
+        await self._served_ids.save(patient, record_ids)
+        return replace(chart, chart=replace(chart.chart, is_loading=False))
 
     async def permitted(self, requester: FhirRequester, patient: bytes) -> frozenset[bytes]:
         """Ask the patient's network which compartments the requester may read now. This must be polled, because that

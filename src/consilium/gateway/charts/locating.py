@@ -1,7 +1,7 @@
 """Find a resource's chart from its id, whatever the gateway has in memory.
 
 A resource has the id of its first record, and the ledger names that record's patient. The caller opens the chart as a
-search would.
+search would. For another network's record, the gateway has stored the patient (`served_ids`).
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ async def open_by_resource_ids(
         Refused: as `Charts.open`, except for `gateway.denied`.
     """
     opened_charts = []
-    for patient, record_ids in (await _records_by_patient(requester, resource_ids)).items():
+    for patient, record_ids in (await _records_by_patient(gate, requester, resource_ids)).items():
         try:
             if await gate.hidden_patients(requester, [patient]):
                 request_facts.report_refusal([patient])
@@ -80,7 +80,7 @@ async def open_by_resource_ids(
 
 async def is_forbidden_id(gate: Gate, requester: FhirRequester, resource_id: str) -> bool:
     """Return whether an id names a record that the requester may not read. This opens no chart."""
-    for patient, record_ids in (await _records_by_patient(requester, [resource_id])).items():
+    for patient, record_ids in (await _records_by_patient(gate, requester, [resource_id])).items():
         return not await _may_read_any(gate, requester, patient, record_ids)
     return False
 
@@ -104,7 +104,7 @@ async def _may_read_any(
 
 
 async def _records_by_patient(
-    requester: FhirRequester, resource_ids: Iterable[str]
+    gate: Gate, requester: FhirRequester, resource_ids: Iterable[str]
 ) -> dict[bytes, list[bytes]]:
     matches = [_RESOURCE_ID.fullmatch(panel_id(resource_id)) for resource_id in resource_ids]
     record_ids_by_patient: dict[bytes, list[bytes]] = {}
@@ -115,6 +115,8 @@ async def _records_by_patient(
             if not is_node_error(refusal):
                 raise
             raise Refused("gateway.unreachable", str(refusal)) from None
+        if patient is None and gate.served_ids is not None:
+            patient = await gate.served_ids.patient_of(record_id.hex())
         if patient is not None and covers_patient(requester, patient):
             record_ids_by_patient.setdefault(patient, []).append(record_id)
     return record_ids_by_patient

@@ -18,6 +18,7 @@ from consilium.contracts.access.accounting import Line
 from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS
 from consilium.contracts.people import identity
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.consent.audit_events import audit_event
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import (
@@ -56,7 +57,10 @@ class AccountingCache:
     It implements `chart.Charts` for AuditEvents, and `EvictionListener` for eviction.
     """
 
-    def __init__(self, clock_s: Callable[[], float] = monotonic_s) -> None:
+    def __init__(
+        self, clock_s: Callable[[], float] = monotonic_s, served_ids: ServedIds | None = None
+    ) -> None:
+        self._served_ids = served_ids
         self._clock_s = clock_s
         self._lookups_by_key: ExpiringCache[_CacheKey, tuple[float, asyncio.Task[CachedAccounting]]] = (
             ExpiringCache(CACHE_SIZE_MAX, RETENTION_S, clock_s)
@@ -86,7 +90,7 @@ class AccountingCache:
         cache_key, now_s = (requester.cache_key, patient), self._clock_s()
         lookup = self._lookups_by_key.get(cache_key)
         if lookup is None or lookup[0] + max_age_s <= now_s:
-            lookup = (now_s, asyncio.create_task(_fetch_accounting(requester, patient)))
+            lookup = (now_s, asyncio.create_task(self._fetch(requester, patient)))
             self._lookups_by_key[cache_key] = lookup
         try:
             return await wait_shared(lookup[1])
@@ -96,6 +100,16 @@ class AccountingCache:
             if refusal.code in DENIAL_CODES:
                 raise Refused("accounting.denied") from None
             raise
+
+    async def _fetch(self, requester: FhirRequester, patient: bytes) -> CachedAccounting:
+        cached_accounting = await _fetch_accounting(requester, patient)
+        if self._served_ids is not None and requester.patient is None:
+            await self._served_ids.save(patient, cached_accounting.lines)
+        return cached_accounting
+
+    async def patient_of(self, event_id: str) -> bytes | None:
+        """Return the patient of an AuditEvent that a gateway of this institution has served, or None."""
+        return None if self._served_ids is None else await self._served_ids.patient_of(event_id)
 
     def find(self, requester: FhirRequester, event_id: str) -> tuple[Entry, Line] | None:
         """Return an AuditEvent by id from the requester's cached accountings, or None."""

@@ -20,7 +20,8 @@ from aiohttp import hdrs, web
 from consilium.contracts.access.accounting import Line
 from consilium.formats.fhir.values import parts
 from consilium.gateway.charts.chart import Charts, Entry
-from consilium.gateway.charts.shared import containing, opened_anywhere
+from consilium.gateway.charts.locating import not_found_error
+from consilium.gateway.charts.shared import NOT_OPENED
 from consilium.gateway.consent import accounting, consents, drafts, emergency
 from consilium.gateway.consent.accounting import RETENTION_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
@@ -186,12 +187,16 @@ class _ConsentHandlers:
         return attachment(receipt_bytes, "application/octet-stream", f"{transaction_id.hex()}.receipt")
 
     async def _event(self, requester: FhirRequester, event_id: str) -> tuple[Entry, Line]:
-        if self._accountings.find(requester, event_id) is None:
-            await opened_anywhere(self._shared_accountings, requester, containing(accounting.TYPE, event_id))
-        if self._accountings.find(requester, event_id) is None and requester.patient is not None:
-            await self._shared_accountings.open(requester, requester.patient)
+        if self._accountings.find(requester, event_id) is None and (
+            patient := requester.patient or await self._accountings.patient_of(event_id)
+        ):
+            try:
+                await self._shared_accountings.open(requester, patient)
+            except Refused as refusal:
+                if refusal.code not in NOT_OPENED or requester.patient is not None:
+                    raise
         if (entry_and_line := self._accountings.find(requester, event_id)) is None:
-            raise _not_cached_error()
+            raise not_found_error(accounting.TYPE, event_id)
         declare_entry(entry_and_line[0])
         return entry_and_line
 
@@ -219,9 +224,3 @@ class _ConsentHandlers:
         requester = await authenticate_request(request, self._tokens)
         require_scope(requester, interaction, resource_type)
         return requester
-
-
-def _not_cached_error() -> Refused:
-    return Refused(
-        "gateway.not_found", "search for AuditEvents by patient first: results are cached for a few minutes"
-    )

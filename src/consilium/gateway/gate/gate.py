@@ -14,6 +14,7 @@ from consilium.client.linking.document import VerifiedLink
 from consilium.client.linking.person import AccountGraph, Person
 from consilium.database import staff_merges
 from consilium.database.staff_merges import MergedPatient
+from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
@@ -58,6 +59,8 @@ class Gate:
         reasons: ReasonCheck | None = None,
     ) -> None:
         self.reasons: Final = reasons
+        self.served_ids: ServedIds | None = None
+        """The patients of other networks' records, which the ledger cannot name."""
         self._policy = policy
         self._is_permitted_abroad = is_permitted_abroad
         self._ledger = ledger

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 from consilium.formats.fhir.orders import belongs_to_order, order_numbers_of
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
-from consilium.gateway.charts.merged import with_other_accounts
+from consilium.gateway.charts.merged import open_other_accounts
 from consilium.gateway.charts.prediction import AccessPredictor
 from consilium.gateway.consent.accounting import FRESH_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
@@ -196,19 +196,33 @@ class Results(Records):
             return []
         session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
+        account_charts, outages = [chart], list[Refused]()
+
+        async def open_account(reader: FhirRequester, account: bytes) -> None:
+            try:
+                account_charts.append(await self._charts.open(reader, account))
+            except Refused as refusal:
+                if refusal.code != "gateway.unreachable":
+                    raise
+                outages.append(refusal)
+
+        if await self._gate.is_blocked_elsewhere(requester, patient):
+            raise Refused("gateway.denied")
+        await open_other_accounts(self._gate, requester, patient, open_account)
         orders = [
             order
-            for account_chart in await with_other_accounts(self._charts, self._gate, requester, chart)
+            for account_chart in account_charts
             for order in account_chart.of_types(["ServiceRequest"])
             if order.author == institution
         ]
         order_references = {f"{order.type}/{order.id}" for order in orders}
         order_numbers = {number for order in orders for number in order_numbers_of(order.resource)}
-        return [
-            (entry, entry.record)
-            for entry in results
-            if belongs_to_order(entry.resource, order_references, order_numbers)
+        ordered_results = [
+            entry for entry in results if belongs_to_order(entry.resource, order_references, order_numbers)
         ]
+        if outages and not ordered_results:
+            raise outages[0]  # The unreachable account may have the order, so the event must wait.
+        return [(entry, entry.record) for entry in ordered_results]
 
 
 class AccessLogSource:

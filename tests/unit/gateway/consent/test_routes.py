@@ -21,6 +21,8 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records.records import PATIENTS
+from consilium.gateway.charts.served_ids import ServedIds
+from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import DRAFTS_PER_PATIENT_MAX, Drafts
 from consilium.gateway.consent.routes import routes
 from consilium.gateway.core.requester import FhirRequester
@@ -50,6 +52,7 @@ async def endpoint(database) -> AsyncIterator[Endpoint]:
         made = Endpoint(
             care, None, {"dora": FhirRequester(on_shift), "petra": FhirRequester(care.patient)}, dora, sam
         )  # type: ignore[arg-type]
+        made.accountings = AccountingCache(served_ids=ServedIds(database))
         app = application(routes(made, Drafts(database), None, made.accountings))
         async with TestClient(TestServer(app)) as made.http:
             yield made
@@ -149,14 +152,21 @@ async def test_only_the_patient_and_auditors_can_read_the_accounting(endpoint: E
     proved = verify_receipt(await endpoint.ask("GET", place, token="petra"), care.harness.genesis)
     assert proved.kind == "verdict"
 
-    await credentials.issue(care.west, endpoint.dora.identity, "auditor", later(care))
+    credential, _ = await credentials.issue(care.west, endpoint.dora.identity, "auditor", later(care))
     await care.tick()
     assert matches(await endpoint.ask("GET", f"AuditEvent?patient={patient}&_count=2"))
+    endpoint.accountings.close_others()  # The gateway restarts.
+    assert await endpoint.ask("GET", f"AuditEvent/{second['id']}") == second
 
-    # who has lost a right is told nothing from memory
-    await endpoint.ask("GET", f"AuditEvent/{second['id']}")
+    # A former auditor gets the answer for an unknown id.
+    await credentials.revoke(care.west, credential)
+    await care.tick()
     endpoint.accountings.close_of(endpoint.dora.identity)
-    await endpoint.ask("GET", f"AuditEvent/{second['id']}", 404)
+    outcomes = [
+        json.dumps(await endpoint.ask("GET", f"AuditEvent/{event_id}", 404)).replace(event_id, "ID")
+        for event_id in (second["id"], "ab" * 32)
+    ]
+    assert outcomes[0] == outcomes[1]
     await endpoint.ask("GET", f"AuditEvent/{second['id']}", token="petra")
 
     # A token for one patient needs no earlier search.

@@ -5,6 +5,7 @@ from dataclasses import replace
 from unittest import mock
 
 import pytest
+from fhirpy import AsyncFHIRClient
 
 from consilium.client.operations.charts import linking, unlinking
 from consilium.client.operations.network.history import records_of
@@ -18,6 +19,8 @@ from consilium.gateway.staff.reasons import AccessReasons
 from consilium.gateway.subscriptions import requests
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.gateway.subscriptions.sources import Results
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.endpoints import TOKEN
 from tests.unit.gateway.review.merge_fixtures import HIV, clinic as clinic
 from tests.unit.gateway.writes.desk import person, pulse
 
@@ -118,6 +121,22 @@ async def test_a_launch_reads_and_updates_the_other_accounts_record_in_place(cli
     (stored,) = await desk.search(f"Observation?patient={clinic.retired}")
     assert (stored["id"], stored["valueInteger"], stored["meta"]["versionId"]) == (record_id, 63, "3")
     assert len(await desk.search(f"Observation?patient={clinic.kept}")) == 1
+
+
+@pytest.mark.parametrize("relation", ["merged", "linked"])
+async def test_fhirpy_pages_through_both_accounts_and_reads_each_id_after_a_restart(clinic, relation):
+    record_ids = [
+        await record_pulse(clinic, account, 50 + beats)
+        for beats, account in enumerate([clinic.kept, clinic.retired] * 2)
+    ]
+    await join(clinic, relation)
+    client = AsyncFHIRClient(clinic.desk.endpoint.url, authorization=f"Bearer {TOKEN}")
+    observations = await client.resources("Observation").search(patient=clinic.kept).limit(1).fetch_all()
+    assert sorted(observation.id for observation in observations) == sorted(record_ids)
+    assert {(await observation.subject.to_resource()).id for observation in observations} == {clinic.kept}
+    for observation in observations:
+        clinic.desk.writes.charts.close_all()
+        assert (await observation.to_reference().to_resource()).valueInteger == observation.valueInteger
 
 
 async def test_one_stated_reason_serves_the_whole_person(clinic):
@@ -235,6 +254,22 @@ async def test_a_result_answers_an_order_in_the_other_account_and_names_the_subs
     with mock.patch.object(requests, "patients", return_value={kept}):
         entry = await evaluator._read_focus(mock.Mock(**{"asked.topic": "result"}), requester, event)
     assert entry.resource["subject"] == {"reference": f"Patient/{clinic.kept}"}
+
+
+async def test_a_result_waits_while_the_account_that_may_have_its_order_is_unreachable(clinic):
+    record_id = bytes.fromhex(await record_pulse(clinic, clinic.retired))
+    await clinic.merge()
+    charts, requester = clinic.desk.writes.charts, clinic.desk.endpoint.askers.one
+    retired, open_chart = bytes.fromhex(clinic.retired), charts.open
+
+    async def open_only_retired(reader, account):
+        if account != retired:
+            raise Refused("gateway.unreachable")
+        return await open_chart(reader, account)
+
+    source = Results(charts, mock.AsyncMock(**{"readable.return_value": {record_id}}), clinic.gate)
+    with mock.patch.object(charts, "open", open_only_retired), pytest.raises(Refused, match="unreachable"):
+        await source.news(requester, retired, b"bundle")
 
 
 async def test_a_deleted_id_looks_unknown_to_a_clinician_who_is_blocked_in_the_other_account(clinic):

@@ -78,7 +78,8 @@ async def test_a_patient_is_treated_in_another_network(visitor, tmp_path):
         (tmp_path / "ada.wallet").write_bytes(ada.wallet.sealed("a sentence of several words", CHEAP))
         (tmp_path / "ada.wallet").chmod(0o600)
         as_ada = here.by("ada", 0)
-        gateway = await stack.enter_async_context(gateway_of(abroad, 0))
+        first_run = await stack.enter_async_context(AsyncExitStack())
+        gateway = await first_run.enter_async_context(gateway_of(abroad, 0))
         lee = await gateway.person("Dr Lee")
         reference = client.patient_reference(north.chain_id, ada.identity)
 
@@ -103,6 +104,13 @@ async def test_a_patient_is_treated_in_another_network(visitor, tmp_path):
         assert (await fhir.reference("Patient", reference).to_resource())["name"][0]["family"] == "Example"
         (allergy,) = await fhir.resources("AllergyIntolerance").search(patient=reference).fetch_all()
         assert allergy["patient"]["reference"] == f"Patient/{reference}"
+        await first_run.aclose()  # The id needs no earlier search after a restart.
+        gateway = await stack.enter_async_context(gateway_of(abroad, 0))
+        lee = await gateway.person(lee.wallet)
+        fhir = AsyncFHIRClient(gateway.endpoint.url, authorization=f"Bearer {lee.token}")
+        assert (await fhir.reference("AllergyIntolerance", allergy.id).to_resource())["code"] == allergy[
+            "code"
+        ]
         for path in (
             "Patient?family=Example",
             f"Patient/{reference}/$everything",
