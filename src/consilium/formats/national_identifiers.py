@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -24,6 +24,8 @@ DIGITS_MIN: Final = 3
 """The minimum number of digits in a passport or identity card number. This rejects values such as "UNKNOWN"."""
 PLACEHOLDER_DIGITS_MIN: Final = 7
 """An alphanumeric identifier with this many identical or consecutive digits is a placeholder."""
+IDENTIFIERS_READ_MAX: Final = 64
+"""The most identifiers of one Patient that are searched for national numbers."""
 
 _SEPARATORS: Final = re.compile(r"[\s.\-/_\u2010-\u2015\u2212]+")
 _SPACES: Final = re.compile(r"\s+")
@@ -315,3 +317,18 @@ def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
     bare_system = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
     scheme = SYSTEMS.get(bare_system)
     return None if scheme is None else official_number(scheme, value)
+
+
+def numbers_of_patient(patient: Mapping[str, Any]) -> list[OfficialNumber]:
+    """Return the valid national numbers among a Patient's current identifiers."""
+    numbers: dict[OfficialNumber, None] = {}
+    for identifier in patient.get("identifier", [])[:IDENTIFIERS_READ_MAX]:
+        if identifier.get("use") == "old":
+            continue
+        try:
+            number = number_of_identifier(identifier.get("system") or "", identifier.get("value") or "")
+        except Refused:
+            continue
+        if number is not None:
+            numbers[number] = None
+    return list(numbers)

@@ -2,6 +2,7 @@
 
 `check_people` is the identity check for a record that arrives under a patient's number.
 `likeness` and `candidate_keys` find the possible duplicates that staff are offered. They never join two patients.
+The module `discovery` decides whether another member's patient is one of ours.
 """
 
 from consilium.formats.person_matching.check import IdentityCheck, check_people, named_person

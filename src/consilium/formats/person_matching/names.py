@@ -98,12 +98,17 @@ def formal_names(given_name: str) -> frozenset[str]:
 def safe_variants(given_name: str) -> set[str]:
     """Return the formal names of a nickname, or the nicknames of a formal name, if no twin would have them."""
     variants: set[str] = set()
-    for formal_name, *nicknames in map(words_of, _SAFE_NICKNAMES.split(",")):
+    for formal_name, *nicknames in _safe_name_groups():
         if given_name == formal_name:
             variants.update(nicknames)
         elif given_name in nicknames:
             variants.add(formal_name)
     return variants
+
+
+@cache
+def _safe_name_groups() -> tuple[list[str], ...]:
+    return tuple(map(words_of, _SAFE_NICKNAMES.split(",")))
 
 
 @cache

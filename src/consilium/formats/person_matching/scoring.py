@@ -25,7 +25,7 @@ from consilium.formats.person_matching.names import (
 
 Grade = Literal["probable", "possible", "none"]
 Caution = Literal["", "twins", "junior"]
-_Level = Literal["same", "swapped", "close", "different", "unknown"]
+Level = Literal["same", "swapped", "close", "different", "unknown"]
 
 KEYS_MAX: Final = 64
 """The most blocking keys that one patient has."""
@@ -35,7 +35,7 @@ PART_CHARS_MAX: Final = 128
 NO_BIRTH_YEAR: Final = 1900
 """Birth years up to this one are placeholders for an unknown date."""
 
-_WEIGHTS: Final[Mapping[str, Mapping[_Level, float]]] = {
+_WEIGHTS: Final[Mapping[str, Mapping[Level, float]]] = {
     "given": {"same": 7, "close": 5, "different": -3},
     "family": {"same": 8, "close": 6, "different": -3},
     "birthDate": {"same": 12, "swapped": 11, "close": 7, "different": -4},
@@ -47,7 +47,7 @@ _POSSIBLE_WEIGHT: Final = 13
 _PROBABLE_WEIGHT: Final = 24
 _FULL_WEIGHT: Final = 40
 _CLOSE_SIMILARITY: Final = 0.88
-_PHONE_DIGITS: Final = 7
+PHONE_DIGITS: Final = 7
 GENERATION_YEARS: Final = 14
 
 
@@ -69,7 +69,9 @@ class Likeness:
 
 
 @dataclass(frozen=True, slots=True)
-class _Name:
+class NameWords:
+    """The comparable words of one name."""
+
     given: tuple[str, ...]
     family: tuple[str, ...]
     is_newborn: bool
@@ -85,9 +87,9 @@ class _Address:
 def likeness(first: Mapping[str, Any], second: Mapping[str, Any]) -> Likeness:
     """Compare two valid FHIR Patient resources. Identifiers are not evidence, and the order does not matter."""
     levels = _compare_names(_names(first), _names(second))
-    levels["birthDate"] = _compare_dates(birth_date_of(first), birth_date_of(second))
+    levels["birthDate"] = compare_dates(birth_date_of(first), birth_date_of(second))
     levels["gender"] = _compare_sets(*({sex_of(patient)} - {""} for patient in (first, second)))
-    levels["address"] = _best(
+    levels["address"] = best_level(
         _compare_addresses(*pair) for pair in product(_addresses(first), _addresses(second))
     )
     levels["telecom"] = _compare_sets(_contacts(first), _contacts(second))
@@ -154,7 +156,7 @@ def birth_order_of(patient: Mapping[str, Any]) -> int:
     return int(patient.get("multipleBirthInteger") or 0)
 
 
-def _caution(first: Mapping[str, Any], second: Mapping[str, Any], levels: Mapping[str, _Level]) -> Caution:
+def _caution(first: Mapping[str, Any], second: Mapping[str, Any], levels: Mapping[str, Level]) -> Caution:
     birth_orders = {birth_order_of(first), birth_order_of(second)}
     if len(birth_orders - {0}) == 2:
         return "twins"
@@ -179,32 +181,34 @@ def _caution(first: Mapping[str, Any], second: Mapping[str, Any], levels: Mappin
     return "" if is_same_child else "twins"
 
 
-def _weight(levels: Mapping[str, _Level]) -> float:
+def _weight(levels: Mapping[str, Level]) -> float:
     return sum(_WEIGHTS[field].get(level, 0) for field, level in levels.items())
 
 
-def _best(levels: Iterable[_Level]) -> _Level:
-    order: tuple[_Level, ...] = ("same", "close", "different", "unknown")
+def best_level(levels: Iterable[Level]) -> Level:
+    """Return the level of the most similar pair among several comparisons."""
+    order: tuple[Level, ...] = ("same", "close", "different", "unknown")
     return min(levels, key=order.index, default="unknown")
 
 
-def _compare_names(first_names: list[_Name], second_names: list[_Name]) -> dict[str, _Level]:
+def _compare_names(first_names: list[NameWords], second_names: list[NameWords]) -> dict[str, Level]:
     """Return the levels of the most similar pair of names, also with the given and family names swapped."""
-    comparisons: list[dict[str, _Level]] = []
+    comparisons: list[dict[str, Level]] = []
     for first, second in product(first_names, second_names):
         comparisons.append(
-            {"given": _compare_given(first, second), "family": _compare_family(first.family, second.family)}
+            {"given": compare_given(first, second), "family": compare_family(first.family, second.family)}
         )
-        swapped = {_compare_family(first.given, second.family), _compare_family(first.family, second.given)}
+        swapped = {compare_family(first.given, second.family), compare_family(first.family, second.given)}
         if swapped <= {"same", "close"}:
             comparisons.append({"given": "close", "family": "close"})
         elif "same" in swapped:
             comparisons.append({"given": "different", "family": "close"})
-    unknown: dict[str, _Level] = {"given": "unknown", "family": "unknown"}
+    unknown: dict[str, Level] = {"given": "unknown", "family": "unknown"}
     return max(comparisons, key=_weight, default=unknown)
 
 
-def _compare_given(first: _Name, second: _Name) -> _Level:
+def compare_given(first: NameWords, second: NameWords) -> Level:
+    """Compare given names. A nickname, a short form, a middle name and a typing error are close."""
     if first.is_newborn or second.is_newborn or not (first.given and second.given):
         return "close" if first.is_newborn and first.given == second.given else "unknown"
     first_name, second_name = first.given[0], second.given[0]
@@ -220,7 +224,8 @@ def _compare_given(first: _Name, second: _Name) -> _Level:
     )
 
 
-def _compare_family(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:
+def compare_family(first: tuple[str, ...], second: tuple[str, ...]) -> Level:
+    """Compare family names. A part of a double name and a typing error are close."""
     if not (first and second):
         return "unknown"
     first_name, second_name = "".join(first), "".join(second)
@@ -230,7 +235,8 @@ def _compare_family(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:
     return "close" if shares_a_word or _is_close(first_name, second_name) else "different"
 
 
-def _compare_dates(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:
+def compare_dates(first: tuple[str, ...], second: tuple[str, ...]) -> Level:
+    """Compare dates that are split into year, month and day. One typing error is close."""
     if not (first and second):
         return "unknown"
     if len(first) < 3 or len(second) < 3:
@@ -240,10 +246,10 @@ def _compare_dates(first: tuple[str, ...], second: tuple[str, ...]) -> _Level:
     is_swapped = first == (second[0], second[2], second[1])
     if is_swapped:
         return "swapped"
-    return "close" if _edits("".join(first), "".join(second)) == 1 else "different"
+    return "close" if edit_distance("".join(first), "".join(second)) == 1 else "different"
 
 
-def _compare_addresses(first: _Address, second: _Address) -> _Level:
+def _compare_addresses(first: _Address, second: _Address) -> Level:
     has_same_street = any(_is_close(*lines) for lines in product(first.lines, second.lines))
     has_same_code = bool(first.postal_code) and first.postal_code == second.postal_code
     has_same_city = bool(first.city and second.city) and _is_close(first.city, second.city)
@@ -255,7 +261,7 @@ def _compare_addresses(first: _Address, second: _Address) -> _Level:
     )
 
 
-def _compare_sets(first: set[str], second: set[str]) -> _Level:
+def _compare_sets(first: set[str], second: set[str]) -> Level:
     if not (first and second):
         return "unknown"
     return "same" if first & second else "different"
@@ -264,38 +270,45 @@ def _compare_sets(first: set[str], second: set[str]) -> _Level:
 def _is_close(first: str, second: str) -> bool:
     from rapidfuzz.distance import JaroWinkler
 
-    return JaroWinkler.similarity(first, second) >= _CLOSE_SIMILARITY or _edits(first, second) <= 1
+    return JaroWinkler.similarity(first, second) >= _CLOSE_SIMILARITY or edit_distance(first, second) <= 1
 
 
-def _edits(first: str, second: str) -> int:
+def edit_distance(first: str, second: str) -> int:
+    """Count the insertions, deletions, substitutions and transpositions between two texts."""
     from rapidfuzz.distance import OSA
 
     return OSA.distance(first, second)
 
 
-def _names(patient: Mapping[str, Any]) -> list[_Name]:
+def _names(patient: Mapping[str, Any]) -> list[NameWords]:
     names = []
     for name in patient.get("name", [])[:NAMES_MAX]:
-        given, family = _words(" ".join(filter(None, name.get("given", [])))), _words(name.get("family"))
+        given, family = (
+            comparable_words(" ".join(filter(None, name.get("given", [])))),
+            comparable_words(name.get("family")),
+        )
         if not (given or family):
             family_text, comma, given_text = (name.get("text") or "").partition(",")
-            words = _words(family_text)
+            words = comparable_words(family_text)
             given, family = (
-                (_words(given_text), words) if comma and _words(given_text) else (words[:-1], words[-1:])
+                (comparable_words(given_text), words)
+                if comma and comparable_words(given_text)
+                else (words[:-1], words[-1:])
             )
         if given or family:
-            names.append(_Name(given, family, not NEWBORN_WORDS.keys().isdisjoint(given)))
+            names.append(NameWords(given, family, not NEWBORN_WORDS.keys().isdisjoint(given)))
     return names
 
 
-def _words(text: str | None) -> tuple[str, ...]:
+def comparable_words(text: str | None) -> tuple[str, ...]:
+    """Split a text into normalised words, without a final Jr and without words such as `unknown`."""
     words = without_generation(words_of((text or "")[:PART_CHARS_MAX]))
     return tuple(word for word in words[:WORDS_MAX] if word not in NO_NAMES)
 
 
 def _addresses(patient: Mapping[str, Any]) -> list[_Address]:
     def compact(text: str | None) -> str:
-        return "".join(_words(text))
+        return "".join(comparable_words(text))
 
     return [
         _Address(
@@ -312,9 +325,9 @@ def _contacts(patient: Mapping[str, Any]) -> set[str]:
     contacts = set()
     for contact in patient.get("telecom", [])[:CONTACTS_MAX]:
         value = (contact.get("value") or "")[:PART_CHARS_MAX].strip().casefold()
-        digits = re.sub(r"\D", "", value)[-_PHONE_DIGITS:]
+        digits = re.sub(r"\D", "", value)[-PHONE_DIGITS:]
         if "@" in value:
             contacts.add(value)
-        elif len(digits) == _PHONE_DIGITS and len(set(digits)) > 1:
+        elif len(digits) == PHONE_DIGITS and len(set(digits)) > 1:
             contacts.add(digits)
     return contacts
