@@ -64,11 +64,13 @@ async def open_other_accounts(
     requester: FhirRequester,
     patient: bytes,
     open_account: Callable[[FhirRequester, bytes], Awaitable[None]],
-) -> None:
+) -> list[bytes]:
     """Call `open_account` for each of the person's other accounts, and skip those that refuse the requester.
 
-    Opening an account can reveal further links. No request is made that the ledger would refuse.
+    Opening an account can reveal further links. No request is made that the ledger would refuse. Return the
+    accounts that an outage has kept closed.
     """
+    unreachable_accounts = []
 
     async def visit(account: bytes) -> list[bytes] | None:
         if account != patient:
@@ -80,10 +82,13 @@ async def open_other_accounts(
             except Refused as refusal:
                 if refusal.code not in NOT_OPENED:
                     raise
+                if refusal.code == "gateway.unreachable":
+                    unreachable_accounts.append(account)
                 return None
         return await other_accounts(gate, requester, account)
 
     await accounts_of(patient, visit)
+    return unreachable_accounts
 
 
 async def with_other_accounts(

@@ -6,6 +6,7 @@ names no patient. The same holds for another network's record. A row only says w
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Final
 
@@ -14,6 +15,8 @@ import structlog
 
 from consilium.database import Database, StoreSchema, patient_column
 from consilium.ledger.errors import Refused
+
+SAVE_TIMEOUT_S: Final = 2.0
 
 SCHEMA: Final = StoreSchema("served_ids")
 IDS: Final = SCHEMA.table(
@@ -51,10 +54,13 @@ class ServedIds:
                     transaction.upsert(IDS, [{"id": key, **row} for key in sorted(keys)])
 
         try:
-            if new_keys := await database.query(find_new_keys):
-                await database.run(insert, new_keys)
-        except Refused as refusal:
-            _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
+            async with asyncio.timeout(SAVE_TIMEOUT_S):
+                if new_keys := await database.query(find_new_keys):
+                    await database.run(insert, new_keys)
+        except (Refused, TimeoutError) as error:
+            _log.warning(
+                "gateway.refused", code=getattr(error, "code", "database.locked"), detail=SCHEMA.name
+            )
 
     async def patient_of(self, resource_id: str) -> bytes | None:
         """Return the patient whose chart had this id, or None. Raises Refused `database.*`."""

@@ -185,7 +185,7 @@ class AccessIndexer:
         discarded_height: int | None = None,
     ) -> bool:
         """Store a batch with its cursor. `describe` returns its accesses, and `encode` its entries for `BatchWork`."""
-        if cursors[0] == cursors[1]:
+        if cursors[0] == replace(cursors[1], before_failures=cursors[0].before_failures):
             return True
         advance = partial(self.database.run, access_tables.advance, self.database, source)
         work, is_stored = self._entry_work(source), False
@@ -194,7 +194,8 @@ class AccessIndexer:
             nonlocal is_stored
             parts, releases = await asyncio.to_thread(describe)
             await self._mark_unrelated(parts)
-            is_stored = await advance(cursors, parts, releases, discarded_height)
+            cursor = replace(cursors[1], before_failures=None)
+            is_stored = await advance((cursors[0], cursor), parts, releases, discarded_height)
 
         if not await work.has_failures():
             if (error := await attempt(store_at_once(), ITEM_TIMEOUT_S)) is None:
@@ -204,7 +205,8 @@ class AccessIndexer:
         if not await advance((cursors[0], cursors[0]), (), (), discarded_height):
             return False
         await work.add(await asyncio.to_thread(encode))
-        return await advance(cursors)
+        before_failures = cursors[0].before_failures or cursors[0]
+        return await advance((cursors[0], replace(cursors[1], before_failures=before_failures)))
 
     def _entry_work(self, source: str) -> BatchWork:
         add_entries = partial(self._add_entries, source)

@@ -331,6 +331,7 @@ class Cursor(msgspec.Struct, frozen=True):
         since_ms: The time from which to read the local log.
         sequence: The number of the last local entry that was read, or 0 to find the position by `since_ms`.
         entry_hash: The hash of that entry if it is known. It shows whether the log was restored from a backup.
+        before_failures: The cursor before the oldest entry that may still be set aside.
     """
 
     time_ms: int = 0
@@ -339,6 +340,7 @@ class Cursor(msgspec.Struct, frozen=True):
     since_ms: int = 0
     sequence: int = 0
     entry_hash: bytes = b""
+    before_failures: Cursor | None = None
 
 
 def read_cursor(database: Database, source: str) -> Cursor:
@@ -369,3 +371,12 @@ def advance(
         add(transaction, parts, releases)
         transaction.upsert(CURSORS, {"source": source, "value": transaction.pack(None, cursors[1])})
     return True
+
+
+@SCHEMA.after_restore
+def _rewind_to_failures(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    """Read the entries again that were set aside at the backup. The journal may have finished their failed items."""
+    for row in transaction.execute(CURSORS.select()).all():
+        if (cursor := transaction.unpack(row.value, Cursor).before_failures) is not None:
+            transaction.upsert(CURSORS, {"source": row.source, "value": transaction.pack(None, cursor)})
+    return []

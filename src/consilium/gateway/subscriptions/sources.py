@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
-from consilium.formats.fhir.orders import belongs_to_order, order_numbers_of
+from consilium.formats.fhir.orders import belongs_to_order, order_links, order_numbers_of
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.merged import open_other_accounts
 from consilium.gateway.charts.prediction import AccessPredictor
@@ -189,26 +189,28 @@ class Results(Records):
         self._gate = gate
 
     async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
-        """Return the bundle's readable results that belong to the institution's orders, in any of her accounts."""
+        """Return the bundle's readable results that belong to the institution's orders, in any of her accounts.
+
+        If an outage may hide an order, return every result that names one. Waiting would hold up other patients.
+        """
         chart, entries = await self._bundle_entries(requester, patient, ledger_id)
         results = [entry for entry in entries if entry.type in topics.RESULT.types]
         if chart is None or not results:
             return []
         session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
-        account_charts, outages = [chart], list[Refused]()
+        account_charts = [chart]
 
         async def open_account(reader: FhirRequester, account: bytes) -> None:
-            try:
-                account_charts.append(await self._charts.open(reader, account))
-            except Refused as refusal:
-                if refusal.code != "gateway.unreachable":
-                    raise
-                outages.append(refusal)
+            account_charts.append(await self._charts.open(reader, account))
 
         if await self._gate.is_blocked_elsewhere(requester, patient):
             raise Refused("gateway.denied")
-        await open_other_accounts(self._gate, requester, patient, open_account)
+        unreachable_accounts = await open_other_accounts(self._gate, requester, patient, open_account)
+        may_lack_orders = bool(unreachable_accounts) or any(
+            account_chart.is_incomplete and not account_chart.has_lost_records
+            for account_chart in account_charts
+        )
         orders = [
             order
             for account_chart in account_charts
@@ -217,12 +219,12 @@ class Results(Records):
         ]
         order_references = {f"{order.type}/{order.id}" for order in orders}
         order_numbers = {number for order in orders for number in order_numbers_of(order.resource)}
-        ordered_results = [
-            entry for entry in results if belongs_to_order(entry.resource, order_references, order_numbers)
+        return [
+            (entry, entry.record)
+            for entry in results
+            if belongs_to_order(entry.resource, order_references, order_numbers)
+            or (may_lack_orders and order_links(entry.resource))
         ]
-        if outages and not ordered_results:
-            raise outages[0]  # The unreachable account may have the order, so the event must wait.
-        return [(entry, entry.record) for entry in ordered_results]
 
 
 class AccessLogSource:

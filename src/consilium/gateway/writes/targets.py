@@ -87,7 +87,7 @@ class TargetFinder:
         if resource_type == "Patient" and resource_id == patient.hex():
             return await self.person(requester, patient)
         if own_resources:
-            return await self._newest(requester, patient, resource_type, resource_id)
+            return await self._newest(requester, patient, resource_type, resource_id, is_addressed=True)
         # An open chart would tell the requester whose record a forbidden id names.
         version = await self._newest(requester.for_locating(), patient, resource_type, resource_id)
         if version is None:
@@ -96,15 +96,28 @@ class TargetFinder:
         return version
 
     async def _newest(
-        self, requester: FhirRequester, patient: bytes, resource_type: str, resource_id: str
+        self,
+        requester: FhirRequester,
+        patient: bytes,
+        resource_type: str,
+        resource_id: str,
+        *,
+        is_addressed: bool = False,
     ) -> CurrentVersion | None:
-        """Return a resource's newest version. A block in another account has the same effect as the account's own."""
+        """Return a resource's newest version. A block in another account has the same effect as the account's own.
+
+        `is_addressed` says that the sender's id or identifier names the resource. A blocked one then raises Refused
+        `gateway.denied`, because a write would otherwise take the name for free, and replace the resource.
+        """
         version = await self._pending_writes.newest(requester, patient, resource_type, resource_id)
+        is_hidden = version is None and is_addressed and LEDGER_ID.fullmatch(resource_id)
+        if is_hidden and await self._gate.is_record_denied(requester, patient, bytes.fromhex(resource_id)):
+            raise Refused("gateway.denied")
         if version is None or version.accepted is not None or not version.entry.record:
             return version
         if not await self._gate.is_denied_elsewhere(requester, patient, version.entry.record):
             return version
-        if await self._gate.is_blocked_elsewhere(requester, patient):
+        if is_addressed or await self._gate.is_blocked_elsewhere(requester, patient):
             raise Refused("gateway.denied")
         return None
 
@@ -338,7 +351,10 @@ class TargetFinder:
         ]
         named_patient = next(iter(patients_of(query)), None)
         for patient, resource_id in candidate_keys[:CANDIDATES_MAX]:
-            newest_version = await self._newest(requester, patient, query.type, resource_id)
+            is_addressed = (patient, resource_id) in identified_keys
+            newest_version = await self._newest(
+                requester, patient, query.type, resource_id, is_addressed=is_addressed
+            )
             if newest_version is None or newest_version.entry.deleted:
                 continue
             hit = hits_by_key.get((patient, resource_id))

@@ -400,3 +400,15 @@ async def test_an_entry_that_was_set_aside_ends_with_its_block_or_its_patient(
         [BEN.hex()],
         [],
     )
+
+
+async def test_a_restore_reads_the_entries_again_that_were_set_aside_at_the_backup(node, indexer, database):
+    node.decide(ADA)
+    with mock.patch.object(indexer, "_mark_unrelated", side_effect=KeyError):
+        await indexer.run()
+    with database.write() as transaction:
+        transaction.execute(failed_items.ITEMS.delete())  # The journal has finished the item since.
+        for hook in access_tables.SCHEMA.restore_hooks:
+            hook(transaction, True)
+    await indexer.run()
+    assert [row.patient for row in search(database).accesses] == [ADA.hex()]

@@ -83,14 +83,21 @@ class Clinic:
     async def chart_text(self, account, operation="$everything"):
         return json.dumps(await self.desk.endpoint.get(f"Patient/{account}/{operation}"))
 
-    async def block(self, account, actor, *, is_sensitive_only=False):
+    async def block(self, account, actor, *, is_sensitive_only=False, category_count=1):
         care, wallets = self.desk.care, ManagedWallets(self.database)
         session = care.session(wallets.open(wallets.of_account(bytes.fromhex(account)), lambda: ""))
         compartments = (await session.state(PATIENTS, session.identity)).compartments
         sensitive = [one for one in compartments if not (await session.state(COMPARTMENTS, one)).general]
         until_ms = care.node.clock.now_ms() + 86_400_000
         denial = Provision(
-            0, "deny", [actor], None, sensitive[:1] if is_sensitive_only else None, 0, until_ms, False
+            0,
+            "deny",
+            [actor],
+            None,
+            sensitive[:category_count] if is_sensitive_only else None,
+            0,
+            until_ms,
+            False,
         )
         await consent.grant_provisions(session, [denial])
         await care.tick()

@@ -256,20 +256,59 @@ async def test_a_result_answers_an_order_in_the_other_account_and_names_the_subs
     assert entry.resource["subject"] == {"reference": f"Patient/{clinic.kept}"}
 
 
-async def test_a_result_waits_while_the_account_that_may_have_its_order_is_unreachable(clinic):
-    record_id = bytes.fromhex(await record_pulse(clinic, clinic.retired))
+@pytest.mark.parametrize("outage", ["unreachable", "incomplete", "gate"])
+async def test_an_ordered_result_is_announced_while_an_outage_may_hide_its_order(clinic, outage):
+    await record_pulse(clinic, clinic.retired)
+    number = {"system": "urn:oid:2.999.9", "value": "7"}
+    unordered, ordered = (pulse(f"Patient/{clinic.retired}", 70), pulse(f"Patient/{clinic.retired}", 71))
+    ordered["basedOn"] = [{"identifier": number}]
+    record_ids = [
+        bytes.fromhex((await clinic.desk.send("POST", "Observation", result, 201))[1]["id"])
+        for result in (unordered, ordered)
+    ]
+    await clinic.desk.record()
     await clinic.merge()
     charts, requester = clinic.desk.writes.charts, clinic.desk.endpoint.askers.one
     retired, open_chart = bytes.fromhex(clinic.retired), charts.open
 
-    async def open_only_retired(reader, account):
-        if account != retired:
+    async def open_badly(reader, account):
+        if account != retired and outage == "unreachable":
             raise Refused("gateway.unreachable")
-        return await open_chart(reader, account)
+        return replace(await open_chart(reader, account), is_incomplete=account != retired)
 
-    source = Results(charts, mock.AsyncMock(**{"readable.return_value": {record_id}}), clinic.gate)
-    with mock.patch.object(charts, "open", open_only_retired), pytest.raises(Refused, match="unreachable"):
-        await source.news(requester, retired, b"bundle")
+    source = Results(charts, mock.AsyncMock(**{"readable.return_value": set(record_ids)}), clinic.gate)
+    assert await source.news(requester, retired, b"bundle") == []
+    gate_failure = mock.patch.object(
+        clinic.gate, "hidden_patients", side_effect=Refused("gateway.unreachable")
+    )
+    with gate_failure if outage == "gate" else mock.patch.object(charts, "open", open_badly):
+        assert [record for _, record in await source.news(requester, retired, b"bundle")] == record_ids[1:]
+
+
+@pytest.mark.parametrize("blocking_account", ["kept", "retired"])
+async def test_a_senders_name_does_not_let_a_blocked_clinician_replace_a_sensitive_record(
+    clinic, blocking_account
+):
+    desk, identifier = clinic.desk, [{"system": "urn:oid:2.999.9", "value": "dx"}]
+    condition = {"resourceType": "Condition", "id": "dx-1", "code": HIV, "identifier": identifier}
+    condition["subject"] = {"reference": f"Patient/{clinic.kept}"}
+    await desk.put(condition)
+    await desk.record()
+    author = desk.endpoint.askers.one
+    await clinic.merge()
+    await clinic.block(
+        getattr(clinic, blocking_account),
+        await clinic.log_in_as_lee(),
+        category_count=None,
+        is_sensitive_only=True,
+    )
+    for path in ("Condition/dx-1", "Condition?identifier=urn:oid:2.999.9|dx"):
+        for method, body in (("DELETE", None), ("PUT", condition | {"code": {"text": "Cold"}})):
+            desk.writes.charts.close_all()
+            await desk.send(method, path, body, 403)
+    await desk.record()
+    desk.endpoint.askers.one = author
+    assert [stored["code"] for stored in await desk.search(f"Condition?patient={clinic.kept}")] == [HIV]
 
 
 async def test_a_deleted_id_looks_unknown_to_a_clinician_who_is_blocked_in_the_other_account(clinic):

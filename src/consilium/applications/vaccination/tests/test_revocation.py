@@ -16,6 +16,7 @@ from consilium.applications.vaccination.tests.clinic import CALLED, DAY, ada, cl
 from consilium.applications.vaccination.workflows import revocation
 from consilium.applications.vaccination.workflows.registry import DoseRegistry, reference_of
 from consilium.database.jobs import failed_items
+from consilium.ledger.errors import Refused
 from tests.support.databases import database as database, database_url as database_url
 
 
@@ -44,20 +45,23 @@ async def test_a_failed_revocation_stops_only_its_own_card_and_is_tried_again(ca
         with database.read() as transaction:
             return {row.rid for row in transaction.execute(RIDS.select()).all() if row.is_revoked}
 
-    def fail_for_first(references, now_ms, transaction):
+    def fail_for_first(references, transaction):
         if first in references:
             raise KeyError("a bug")
-        revoke(references, now_ms, transaction)
+        revoke(references, transaction)
 
     database.prepare(SCHEMA)
-    session, revoke = care.north, revocation._revoke
+    session, revoke = care.north, revocation._revoke_cards
     first, first_card = await certify_with_card(session, database, b"a" * 16, DAY)
     second, second_card = await certify_with_card(session, database, b"b" * 16, DAY - timedelta(days=40))
     for reference in (first, second):
         await client.withdraw(session, reference.key, reference.root)
     await care.catch_up()
     registry = DoseRegistry(SimpleNamespace(session=session, database=database))
-    with mock.patch.object(revocation, "_revoke", fail_for_first), mock.patch("consilium.runtime.jobs._log"):
+    with (
+        mock.patch.object(revocation, "_revoke_cards", fail_for_first),
+        mock.patch("consilium.runtime.jobs._log"),
+    ):
         await registry.catch_up([second_card])
         assert revoked_cards() == {second_card}
         with pytest.raises(KeyError):
@@ -68,3 +72,14 @@ async def test_a_failed_revocation_stops_only_its_own_card_and_is_tried_again(ca
     assert (item.job, item.state) == ("vaccination.revocations", "failed")
     assert await revocation.catch_up(registry.context)
     assert revoked_cards() == {first_card, second_card}
+
+
+async def test_a_bad_dose_does_not_keep_its_card_off_the_revocation_list(care, database):
+    database.prepare(SCHEMA)
+    reference, _ = await certify_with_card(care.north, database, b"a" * 16, DAY)
+    await client.withdraw(care.north, reference.key, reference.root)
+    await care.catch_up()
+    with mock.patch.object(doses, "of_certificate", side_effect=Refused("codec.malformed")):
+        assert not await revocation.catch_up(SimpleNamespace(session=care.north, database=database))
+    with database.read() as transaction:
+        assert transaction.execute(RIDS.select()).one().is_revoked

@@ -88,7 +88,10 @@ class DoseRegistry:
                     database.exclusive(f"vaccination-{lock_index}", LOCK_TIMEOUT_S)
                 )
             await require_not_erased(self.session, account)
-            await self.catch_up()
+            if not await revocation.catch_up(self.context):  # The failed certificate may be this patient's.
+                stored_doses = [dose for member in accounts for dose in await self.of_patient(member)]
+                references = [dose.certificate for dose in stored_doses if dose.certificate]
+                await revocation.recheck(self.session, self.store, references)
             yield accounts
 
     async def get(self, dose_id: bytes) -> Dose | None:

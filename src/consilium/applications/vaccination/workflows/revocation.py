@@ -7,7 +7,7 @@ here becomes a failed item of the job `vaccination.revocations`, and affects onl
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
@@ -74,7 +74,23 @@ async def _reconcile(
     session: Session, store: LazyStore, subjects: Collection[bytes]
 ) -> set[CertificateReference]:
     """Revoke the cards and doses that refer to an invalid version of these certificates. Return those versions."""
-    references = await store.run(partial(_references, subjects)) if subjects else set()
+    if not subjects:
+        return set()
+    # The cards have a transaction of their own, so that a bad dose cannot keep a card off the public list.
+    return await _revoke_invalid(
+        session, store, partial(_card_references, subjects), _revoke_cards
+    ) | await _revoke_invalid(
+        session, store, partial(_dose_references, subjects), partial(_revoke_doses, session.clock_ms)
+    )
+
+
+async def _revoke_invalid(
+    session: Session,
+    store: LazyStore,
+    find_references: Callable[[DatabaseTransaction], set[CertificateReference]],
+    revoke: Callable[[Collection[CertificateReference], DatabaseTransaction], None],
+) -> set[CertificateReference]:
+    references = await store.run(find_references)
     invalid_references = set()
     for reference in references:
         ledger_certificate = await session.state(contract.CERTIFICATES, session.identity, reference.key)
@@ -85,29 +101,50 @@ async def _reconcile(
         ):
             invalid_references.add(reference)
     if invalid_references:
-        await store.run(partial(_revoke, invalid_references, session.clock_ms), write=True)
+        await store.run(partial(revoke, invalid_references), write=True)
     return invalid_references
 
 
-def _references(subjects: Collection[bytes], transaction: DatabaseTransaction) -> set[CertificateReference]:
-    references: set[CertificateReference] = set()
-    for blind_index in (doses.certificate_lookup_key(transaction.database, subject) for subject in subjects):
-        references.update(reference for _, reference in cards.attested(transaction, blind_index))
-        certified_doses = (
-            dose for dose in doses.of_certificate(transaction, blind_index) if dose.state == "certified"
+def _card_references(
+    subjects: Collection[bytes], transaction: DatabaseTransaction
+) -> set[CertificateReference]:
+    return {
+        reference
+        for subject in subjects
+        for _, reference in cards.attested(
+            transaction, doses.certificate_lookup_key(transaction.database, subject)
         )
-        references.update(dose.certificate for dose in certified_doses if dose.certificate)
-    return references
+    }
 
 
-def _revoke(
-    invalid_references: Collection[CertificateReference], now_ms: int, transaction: DatabaseTransaction
+def _dose_references(
+    subjects: Collection[bytes], transaction: DatabaseTransaction
+) -> set[CertificateReference]:
+    return {
+        dose.certificate
+        for subject in subjects
+        for dose in doses.of_certificate(
+            transaction, doses.certificate_lookup_key(transaction.database, subject)
+        )
+        if dose.state == "certified" and dose.certificate
+    }
+
+
+def _revoke_cards(
+    invalid_references: Collection[CertificateReference], transaction: DatabaseTransaction
 ) -> None:
     for reference in invalid_references:
         blind_index = doses.certificate_lookup_key(transaction.database, about_key(reference.key))
         for revocation_id, card_reference in cards.attested(transaction, blind_index):
             if card_reference == reference:
                 cards.revoke(transaction, blind_index, revocation_id)
+
+
+def _revoke_doses(
+    now_ms: int, invalid_references: Collection[CertificateReference], transaction: DatabaseTransaction
+) -> None:
+    for reference in invalid_references:
+        blind_index = doses.certificate_lookup_key(transaction.database, about_key(reference.key))
         for dose in doses.of_certificate(transaction, blind_index):
             if dose.certificate == reference and dose.state == "certified":
                 revoked_dose = msgspec.structs.replace(
