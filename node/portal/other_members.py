@@ -38,6 +38,7 @@ NETWORK_EVENTS: Final = (
         "settings.changed",
         "quotas.changed",
         "research.changed",
+        "sharing.rule_changed",
         "replication.changed",
     ),
     *("documents.", "custody.departure"),
@@ -58,7 +59,7 @@ PERMISSION_EVENTS: Final = (
 """The prefixes of the kinds of event, other than consents, after which a guest or a relative reloads an open chart."""
 CHART_ENTRIES: Final = (
     *(keys.PATIENT, keys.ACCOUNT, keys.PREFERENCES, keys.DEATH, keys.ERASED_PATIENT),
-    *(keys.KEEPERS, keys.ADDED_CUSTODIANS, keys.KEY_HISTORY, keys.SUSPENSION, keys.PROTECTION),
+    *(keys.KEEPERS, keys.ADDED_CUSTODIANS, keys.KEY_HISTORY, keys.SUSPENSION, keys.PROTECTION, keys.CHOICES),
 )
 """The state entries that a client needs to read or write a chart."""
 BLOCKED_PURPOSES: Final = ("TREAT", "HPAYMT")

@@ -18,9 +18,11 @@ from consilium.contracts.access import (
     emergency,
     lost_keys,
     mandates,
+    provider_rules,
     readings,
     relatives,
     representatives_consent,
+    sharing,
     summaries,
     treatment,
 )
@@ -192,6 +194,13 @@ _CHANGED_IN_EIGHTH: Final[tuple[Contract, ...]] = (
 _EIGHTH: Final = tuple({contract.name: contract for contract in (*_SEVENTH, *_CHANGED_IN_EIGHTH)}.values())
 _NINTH: Final = tuple({contract.name: contract for contract in (*_EIGHTH, segments.RECORDS)}.values())
 """Protocol version 9 adds only segments, so that they have a vote of their own."""
+_CHANGED_IN_TENTH: Final[tuple[Contract, ...]] = (
+    provider_rules.TREATMENT,  # only a provider attests, and only the patient, her holder or a custodian witnesses
+    provider_rules.CONSENT,  # a protected account's permit names its readers
+    sharing.CONTRACT,  # the members' default for sharing, and each patient's choice
+)
+"""The contracts that protocol version 10 changes or adds."""
+_TENTH: Final = tuple({contract.name: contract for contract in (*_NINTH, *_CHANGED_IN_TENTH)}.values())
 _KEPT_AFTER_RETURN: Final = (managed.CONTRACT, offline_key.CONTRACT)
 """The contracts that a network keeps if it returns from version 7 to an earlier one. Protected accounts and online keys
 keep their limits, so they also need the operations that satisfy and renew them.
@@ -207,6 +216,7 @@ SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     7: _SEVENTH,
     8: _EIGHTH,
     9: _NINTH,
+    10: _TENTH,
 }
 """The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]

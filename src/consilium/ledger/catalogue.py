@@ -2242,6 +2242,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "One of the listed practitioners does not work for the institution.",
             "List only the institution's own staff, or leave the list empty to include all staff.",
         ),
+        "treatment.bad_witness": _entry(
+            "Only the patient, the institution that holds her account or a custodian can witness a treatment.",
+            "Ask one of them, or one of their staff.",
+        ),
         "treatment.not_yours": _entry(
             "Only the institution and the patient can end a treatment relationship.",
             "Ask one of them.",
@@ -2249,6 +2253,48 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "treatment.too_many": _entry(
             "The institution has reached the limit of treatment relationships with this patient.",
             "End a relationship that is no longer needed.",
+        ),
+        "sharing.bad_providers": _entry(
+            "The list of providers is invalid.",
+            "Name each member that treats patients once.",
+        ),
+        "sharing.not_a_provider": _entry(
+            "This member is not a provider, so it cannot attest a treatment or take part in sharing.",
+            "Give it the roles `author` and `manager`, and add it with `consilium governance sharing`.",
+        ),
+        "sharing.not_allowed": _entry(
+            "The sender cannot record this choice about sharing.",
+            "Ask the patient, her guardian, or the provider that registered the account. A provider that treats her "
+            "can record a refusal.",
+        ),
+        "sharing.not_chosen": _entry(
+            "The members have not chosen a default for sharing, so nobody searches for patients.",
+            "Activate protocol version 10, and vote with `consilium governance sharing`.",
+        ),
+        "sharing.outdated": _entry(
+            "The patient has made a newer choice about sharing.",
+            "If she has changed her mind since, record that with today's date.",
+        ),
+        "sharing.refusal_stands": _entry(
+            "The patient has refused to share, and this sender cannot lift her refusal.",
+            "She can lift it with her own key, or at the provider that recorded it. Otherwise a second provider "
+            "must countersign.",
+        ),
+        "discovery.bad_request": _entry(
+            "A member's request about a patient is invalid, or concerns no link with this provider.",
+            "Check that both members run the same release, and that the link has not been undone.",
+        ),
+        "discovery.not_witnessed": _entry(
+            "The account's holder and its custodians do not witness this treatment yet.",
+            "Wait until the link is recorded in both accounts. The patient may have refused or blocked you.",
+        ),
+        "discovery.unknown_match": _entry(
+            "This patient has no such link or possible match.",
+            "Reload the list, because a colleague may have decided it.",
+        ),
+        "consent.reader_needed": _entry(
+            "An institution cannot permit everybody with a wallet that it manages for a patient.",
+            "Name each reader, or record her agreement with `consilium sharing agree`.",
         ),
         "treatment.unknown": _entry(
             "No treatment relationship has this id.",

@@ -72,6 +72,7 @@ NATURES: Final[dict[str, Nature]] = {
         chain="unknown_height",
         corrections="outdated",
         custodian="incomplete no_conditions no_decision no_share not_ours stale too_few_nodes untold",
+        discovery="not_witnessed",
         erasure="contestable",
         gateway="in_progress records_missing too_often worker_lost",
         institutions="unreached",

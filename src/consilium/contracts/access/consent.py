@@ -76,6 +76,7 @@ from consilium.contracts.kernel.purposes import (
     require_purpose,
 )
 from consilium.contracts.people import (
+    choices,
     identity,
     representation,
     suspensions,
@@ -169,9 +170,20 @@ def opens(state: StateReader, consent: Consent) -> bool:
     account that an organisation created.
 
     That organisation may have signed permits with the patient's first key, so the patient must grant them again.
-    Denials expose nothing and remain until revoked. Permits are also invalid while they are suspended.
+    Denials expose nothing and remain until revoked. Permits are also invalid while they are suspended, and after
+    the patient has ended them by refusing to share.
     """
-    return _is_of_this_generation(state, consent) and not is_suspended(state, consent)
+    return (
+        _is_of_this_generation(state, consent)
+        and not is_suspended(state, consent)
+        and not is_ended_by_refusal(state, consent)
+    )
+
+
+def is_ended_by_refusal(state: StateReader, consent: Consent) -> bool:
+    """Return whether a consent predates a refusal that ended the permits. A delegated consent follows its parent."""
+    original = consent if consent.parent is None else CONSENTS.get(state, consent.parent) or consent
+    return original.granted_ms < choices.choices_of(state, consent.patient).permits_ended_ms
 
 
 def is_suspended(state: StateReader, consent: Consent) -> bool:

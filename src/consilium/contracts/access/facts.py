@@ -29,6 +29,7 @@ from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import (
     blocks,
+    choices,
     foreign,
     identity,
     licences,
@@ -50,6 +51,7 @@ class Facts:
     may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any. `unlicensed` means
     that the reader's last licence has ended. `death_ms` is when the death of the patient or the reader ends the
     reader's permissions. `executor` is the patient's choice and its end time, if the reader is now the executor.
+    `opt_out` means that a treatment gives this reader no access (`choices.is_shared`).
     """
 
     patient: bytes
@@ -187,7 +189,7 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         relationships=tuple(treatment.relationships_between(state, patient, institution)),
         policy_purposes=tuple(settings.current(state).policy_purposes),
         emergency_deny=patient_preferences.emergency_deny,
-        opt_out=patient_preferences.opt_out,
+        opt_out=not choices.is_shared(state, patient, institution),
         death_ms=death_ms,
         unlicensed=employer_id is not None and licences.has_lapsed(state, reader, time_ms),
         erased=tombstones.patient_erased(state, patient),

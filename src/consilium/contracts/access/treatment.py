@@ -49,7 +49,8 @@ class AttestTreatment(codec.Wire, frozen=True):
 
     `practitioners` are members of its staff, or None for all. `not_after` is at most RELATIONSHIP_MS_MAX ahead.
     `witness` is a co-signature over the rest of the body by the patient or another institution's employee, required
-    unless the network waives it.
+    unless the network waives it. From protocol version 10, only a provider attests, and the witness's institution must
+    hold the account or be its custodian.
     """
 
     relationship: fields.Id
@@ -60,7 +61,10 @@ class AttestTreatment(codec.Wire, frozen=True):
 
 
 class EndTreatment(codec.Wire, frozen=True):
-    """`treatment.end`: the institution or the patient ends a treatment relationship."""
+    """`treatment.end`: the institution or the patient ends a treatment relationship.
+
+    From protocol version 10, the account's holder can too.
+    """
 
     relationship: fields.Id
 
@@ -116,7 +120,8 @@ def relationships_between(
     ]
 
 
-def _attest(body: AttestTreatment, context: OperationContext) -> None:
+def attest(body: AttestTreatment, context: OperationContext) -> None:
+    """Execute `treatment.attest`: check the witness, and store and index the relationship."""
     state, institution = context.state, context.sender
     if identity.require(state, institution).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", institution.hex())
@@ -173,13 +178,16 @@ def _require_witness(body: AttestTreatment, context: OperationContext) -> None:
         raise Refused("attestation.not_independent", body.witness.identity.hex())
 
 
-def end_treatment(body: EndTreatment, context: OperationContext) -> None:
-    """Execute `treatment.end`: mark the relationship as ended and remove it from the active index."""
+def end_treatment(body: EndTreatment, context: OperationContext, holder: bytes | None = None) -> None:
+    """Execute `treatment.end`: mark the relationship as ended and remove it from the active index.
+
+    `holder` is a further institution that may end it.
+    """
     state = context.state
     relationship = RELATIONSHIPS.get(state, body.relationship)
     if relationship is None:
         raise Refused("treatment.unknown", body.relationship.hex())
-    if context.sender not in (relationship.institution, relationship.patient):
+    if context.sender not in (relationship.institution, relationship.patient, holder):
         raise Refused("treatment.not_yours", body.relationship.hex())
     if relationship.ended_ms is not None:
         raise Refused("treatment.ended_already", body.relationship.hex())
@@ -198,7 +206,7 @@ def end_treatment(body: EndTreatment, context: OperationContext) -> None:
 CONTRACT: Final = Contract(
     name="treatment",
     operations=(
-        OperationSpec("treatment.attest", AttestTreatment, _attest, quota=Quota.CARE),
+        OperationSpec("treatment.attest", AttestTreatment, attest, quota=Quota.CARE),
         OperationSpec(
             "treatment.end", EndTreatment, end_treatment, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
         ),

@@ -37,7 +37,7 @@ _OPERATIONS_BY_USE: Final = {
     RECORDING: """
         access.request corrections.correct disclosure.consult documents.publish documents.supply documents.withdraw
         emergency.close emergency.declare emergency.report_overdue emergency.review records.anchor treatment.attest
-        treatment.end writing.order corrections.announce records.anchor_segment
+        treatment.end writing.order corrections.announce records.anchor_segment sharing.choose sharing.copy
         accounts.* agreements.* claims.* datasets.* devices.* directory.* federation.* prescription.*
         questions.* register.* rewards.* supply.* timestamps.* trials.* vaccination.* visit.*
     """,
@@ -63,12 +63,12 @@ _OPERATIONS_BY_USE: Final = {
     VOTING: """
         allowance.propose custody.leave documents.adopt governance.admit governance.propose governance.replace_key
         governance.vote governance.withdraw keys.propose offline_key.propose replication.propose research.propose
-        rules.switch summary.set_key writing.stop operators.declare operators.propose
+        rules.switch summary.set_key writing.stop operators.declare operators.propose sharing.propose
         federation.end federation.recognise
     """,
     OFFLINE: """
         identity.add_key identity.found identity.revoke_key keys.replace offline_key.register rules.found
-        settings.found
+        settings.found sharing.found
     """,
     ANY: "offline_key.apply operators.request operators.sign",
 }

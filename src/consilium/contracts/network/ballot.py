@@ -22,6 +22,7 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.kernel.settings import Settings
 from consilium.contracts.network.quotas import AllowanceBytes, Quotas
 from consilium.contracts.people import identity
+from consilium.contracts.people.choices import ChangeSharing as ChangeSharing
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.execution import ANCESTORS_MAX
@@ -241,6 +242,7 @@ Votable: TypeAlias = (
     | GrantAllowance
     | ReplaceOfflineKey
     | ReplaceOperators
+    | ChangeSharing
 )
 """Any change that can be voted on. `governance.propose` proposes a `Change`; the others have their own operations."""
 

@@ -75,6 +75,7 @@ from consilium.contracts.network.ballot import (
     ChangeResearch,
     ChangeRoles,
     ChangeSettings,
+    ChangeSharing,
     DecidedSet,
     FaultProved,
     Faults,
@@ -111,7 +112,7 @@ from consilium.contracts.network.roles import (
     change_roles,
     check_roles,
 )
-from consilium.contracts.people import identity
+from consilium.contracts.people import choices, identity
 from consilium.ledger import codec
 from consilium.ledger.crypto import is_group_point, verify
 from consilium.ledger.errors import Refused
@@ -289,12 +290,24 @@ def _check(change: Votable, validator_set: ValidatorSet, context: OperationConte
             identity.require_institution(state, change.institution, "active")
         case ChangeSettings(new_settings):
             settings.require_sound(new_settings)
+        case ChangeSharing():
+            check_providers(change, context)
         case ReplaceOperators(institution, new_operators):
             operator_list.check(institution, new_operators, context)
         case RenewKeys() | ReplaceValidator() | RestoreKeys() | ReplaceOfflineKey():
             key_votes.check(change, validator_set, context)
             if isinstance(change, ReplaceValidator):
                 require_free(change.new, validator_set, context)
+
+
+def check_providers(change: ChangeSharing, context: OperationContext) -> None:
+    """Check that the providers are institutions, each listed once and in order. Raises Refused `sharing.*`."""
+    if change.providers != sorted({*change.providers}):
+        raise Refused("sharing.bad_providers", "the list is not sorted, or names a member twice")
+    for provider in change.providers:
+        member = identity.IDENTITIES.get(context.state, provider)
+        if member is None or member.kind != identity.INSTITUTION:
+            raise Refused("sharing.bad_providers", f"{provider.hex()} is not a member")
 
 
 def _check_admission(change: AdmitInstitution, context: OperationContext) -> None:
@@ -341,6 +354,9 @@ def _enact(change: Votable, validator_set: ValidatorSet, context: OperationConte
         case ChangeResearch():
             RESEARCH.put(context.state, change)
             RESEARCH_CHANGED.emit(context, [context.sender], change)
+        case ChangeSharing():
+            choices.RULE.put(context.state, change)
+            choices.RULE_CHANGED.emit(context, [context.sender], change)
         case GrantAllowance():
             quotas.grant(change.institution, change.bytes, context)
         case ChangeQuotas(new_quotas):

@@ -40,11 +40,13 @@ def destination_of(
     return records.destination_of(state, author, compartment_id, epoch_number)
 
 
-def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:
+def end_treatment(
+    body: treatment.EndTreatment, context: OperationContext, holder: bytes | None = None
+) -> None:
     """End a treatment relationship, and store its id separately, because it leaves the active index but still entitles
     the institution to write to the chart.
     """
-    treatment.end_treatment(body, context)
+    treatment.end_treatment(body, context, holder)
     ended_relationship = treatment.RELATIONSHIPS.get(context.state, body.relationship)
     if ended_relationship is None:
         return
@@ -69,5 +71,5 @@ def _declare(body: emergency.Declare, context: OperationContext) -> None:
 
 
 RECORDS: Final = amended(records.CONTRACT, {"records.anchor": _anchor})
-TREATMENT: Final = amended(treatment.CONTRACT, {"treatment.end": _end_treatment})
+TREATMENT: Final = amended(treatment.CONTRACT, {"treatment.end": end_treatment})
 EMERGENCY: Final = amended(emergency.CONTRACT, {"emergency.declare": _declare})

@@ -24,7 +24,15 @@ from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import EventKind
 from consilium.contracts.network import roles
-from consilium.contracts.people import credentials, identity, preferences, representation, sessions, teams
+from consilium.contracts.people import (
+    choices,
+    credentials,
+    identity,
+    preferences,
+    representation,
+    sessions,
+    teams,
+)
 from consilium.contracts.records import records, takeover
 from consilium.contracts.writing import corrections, writing
 from consilium.gateway.charts.cache import OpenCharts
@@ -49,6 +57,7 @@ _REVOKING_EVENTS: Final[tuple[EventKind, ...]] = (
     mandates.WITHDRAWN,
     emergency.CLOSED,
     preferences.CHANGED,
+    choices.CHOSEN,
     representation.DISMISSED,
     takeover.COMPLETED,
     erasure_types.CARRIED,
@@ -62,7 +71,7 @@ _REVOKING_EVENTS: Final[tuple[EventKind, ...]] = (
     teams.LEFT,
 )
 """Ledger events that may end the access decisions of their first subject: a patient, reader or grantor."""
-_GLOBAL_EVENTS: Final = (settings.CHANGED, roles.ROLES_CHANGED)
+_GLOBAL_EVENTS: Final = (settings.CHANGED, roles.ROLES_CHANGED, choices.RULE_CHANGED)
 """Events that may end any decision."""
 _UPDATE_EVENTS: Final = (
     records.COMPLETED,

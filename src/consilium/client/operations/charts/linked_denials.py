@@ -28,7 +28,7 @@ from consilium.client.wallet.derived_ids import legacy_shared_id
 from consilium.contracts.access import consent, delegation, treatment
 from consilium.contracts.access.consent import EVERYBODY, Consent, Provision
 from consilium.contracts.kernel import settings
-from consilium.contracts.people import identity, preferences, representation
+from consilium.contracts.people import choices, identity, representation
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger import codec
@@ -347,7 +347,7 @@ async def _allowed_regions(
 def _treatment_regions(
     state: StateReader, account_id: bytes, institution: bytes, general_compartment_id: bytes, since_ms: int
 ) -> list[AccessRegion]:
-    if preferences.preferences_of(state, account_id).opt_out:
+    if not choices.is_shared(state, account_id, institution):
         return []
     purposes = denials.covered(settings.current(state).policy_purposes)
     return [

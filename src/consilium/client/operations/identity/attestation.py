@@ -39,6 +39,7 @@ FIELDS: Final[dict[str, str]] = {
     "emergency.declare": "second",
     "mandate.issue": "countersignature",
     "representation.appoint": "countersignature",
+    "sharing.choose": "countersignature",
     "treatment.attest": "witness",
 }
 """The body field that holds the co-signature, for each operation that takes one."""
