@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -24,8 +24,6 @@ DIGITS_MIN: Final = 3
 """The minimum number of digits in a passport or identity card number. This rejects values such as "UNKNOWN"."""
 PLACEHOLDER_DIGITS_MIN: Final = 7
 """An alphanumeric identifier with this many identical or consecutive digits is a placeholder."""
-IDENTIFIERS_READ_MAX: Final = 64
-"""The most identifiers of one Patient that are searched for national numbers."""
 
 _SEPARATORS: Final = re.compile(r"[\s.\-/_\u2010-\u2015\u2212]+")
 _SPACES: Final = re.compile(r"\s+")
@@ -61,7 +59,7 @@ _ODD_IT: Final = (
 )
 _LETTERS_NZ: Final = "ABCDEFGHJKLMNPQRSTUVWXYZ"
 _COUNTING: Final = "01234567890123456789"
-_NEVER_ISSUED: Final = frozenset({"us-ssn:078051120", "us-ssn:219099999", "us-ssn:457555462"})
+NEVER_ISSUED: Final = frozenset({"us-ssn:078051120", "us-ssn:219099999", "us-ssn:457555462"})
 """Numbers that appeared in advertisements and are widely used as placeholders."""
 
 
@@ -300,7 +298,7 @@ def official_number(scheme: str, written: str) -> OfficialNumber:
     is_consecutive = digits in _COUNTING or digits[::-1] in _COUNTING
     if is_mostly_digits and (len(frozenset(digits)) < 2 or is_consecutive):
         raise Refused("patients.placeholder", scheme_name)
-    if f"{scheme_name}:{text}" in _NEVER_ISSUED or (scheme_name[3:] in ANYWHERE and len(digits) < DIGITS_MIN):
+    if f"{scheme_name}:{text}" in NEVER_ISSUED or (scheme_name[3:] in ANYWHERE and len(digits) < DIGITS_MIN):
         raise Refused("patients.placeholder", scheme_name)
     if not scheme_rules.is_valid(text):
         raise Refused(
@@ -317,18 +315,3 @@ def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
     bare_system = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
     scheme = SYSTEMS.get(bare_system)
     return None if scheme is None else official_number(scheme, value)
-
-
-def numbers_of_patient(patient: Mapping[str, Any]) -> list[OfficialNumber]:
-    """Return the valid national numbers among a Patient's current identifiers."""
-    numbers: dict[OfficialNumber, None] = {}
-    for identifier in patient.get("identifier", [])[:IDENTIFIERS_READ_MAX]:
-        if identifier.get("use") == "old":
-            continue
-        try:
-            number = number_of_identifier(identifier.get("system") or "", identifier.get("value") or "")
-        except Refused:
-            continue
-        if number is not None:
-            numbers[number] = None
-    return list(numbers)

@@ -7,6 +7,7 @@ from datetime import date
 from itertools import product
 from typing import Final, Literal
 
+from consilium.formats.patient_numbers import UNSTATED
 from consilium.formats.person_matching import normalisation
 from consilium.formats.person_matching.demographics import Address, Demographics, NationalNumber
 from consilium.formats.person_matching.names import BIRTH_ORDER_WORDS, safe_variants
@@ -32,7 +33,7 @@ LONG_PLACE_CHARS_MIN: Final = 12
 """The name of a street or a city of this length may have two typing errors, and a shorter one may have one."""
 SIBLING_NUMBER_DISTANCE_MAX: Final = 2
 """Children who are registered together often get consecutive numbers, which look like a typing error."""
-_UNCHECKED_SCHEMES: Final = ("us-ssn", "us-mbi", "pt-sns", "national-id")
+_UNCHECKED_SCHEMES: Final = ("us-ssn", "us-mbi", "pt-sns", "national-id", UNSTATED)
 """The schemes without a check digit, in which a mistyped number is still valid."""
 
 
@@ -41,6 +42,8 @@ class Comparison:
     """The level of agreement of each element, and the vetoes. An element that either side lacks is `unknown`."""
 
     number: Level
+    has_personal_number: bool
+    """Whether an agreeing number is of a known scheme, so that no relative can rightly have it too."""
     given: Level
     family: Level
     birth_date: Level
@@ -74,6 +77,12 @@ def compare(first: Demographics, second: Demographics) -> Comparison:
     }
     return Comparison(
         number=number,
+        has_personal_number=any(
+            first_number.text == second_number.text
+            and first_number.is_comparable_to(second_number)
+            and {first_number.scheme, second_number.scheme} != {UNSTATED}
+            for first_number, second_number in product(first.numbers, second.numbers)
+        ),
         given=given,
         family=family,
         birth_date=_compare_birth_dates(*dates),
@@ -106,11 +115,11 @@ def family_names(demographics: Demographics) -> list[_Words]:
     return [words for name in demographics.names if (words := comparable_words(name.family))]
 
 
-def _given_names(demographics: Demographics, *, is_former: bool = False) -> list[_Words]:
+def _given_names(demographics: Demographics) -> list[_Words]:
     return [
         words
         for name in demographics.names
-        if name.is_former == is_former
+        if not name.is_former
         and (words := given_words(name.given))
         and not normalisation.is_placeholder_name(name.given, name.family)
     ]
@@ -184,11 +193,12 @@ def _compare_birth_dates(first: _Words, second: _Words) -> Level:
 
 def _compare_numbers(first: Demographics, second: Demographics) -> Level:
     """Compare the numbers within each scheme. A conflict in one scheme outweighs agreement in another."""
-    levels_by_scheme: dict[str, list[Level]] = {}
+    levels_by_scheme: dict[frozenset[str], list[Level]] = {}
     for first_number, second_number in product(first.numbers, second.numbers):
-        if first_number.scheme == second_number.scheme and first_number.text and second_number.text:
+        if first_number.is_comparable_to(second_number):
             level = _compare_number(first_number, second_number)
-            levels_by_scheme.setdefault(first_number.scheme, []).append(level)
+            schemes = frozenset((first_number.scheme, second_number.scheme))
+            levels_by_scheme.setdefault(schemes, []).append(level)
     levels: list[Level] = [best_level(scheme_levels) for scheme_levels in levels_by_scheme.values()]
     return "different" if "different" in levels else best_level(levels)
 
@@ -196,14 +206,15 @@ def _compare_numbers(first: Demographics, second: Demographics) -> Level:
 def _compare_number(first: NationalNumber, second: NationalNumber) -> Level:
     if first.text == second.text:
         return "same"
-    if first.scheme.endswith("-passport"):
+    if any(number.scheme.endswith("-passport") for number in (first, second)):
         return "unknown"  # A renewed passport has a new number.
     is_consecutive = (
         first.text.isdecimal()
         and second.text.isdecimal()
         and abs(int(first.text) - int(second.text)) <= SIBLING_NUMBER_DISTANCE_MAX
     )
-    is_mistyped = first.scheme.endswith(_UNCHECKED_SCHEMES) and edit_distance(first.text, second.text) == 1
+    is_unchecked = all(number.scheme.endswith(_UNCHECKED_SCHEMES) for number in (first, second))
+    is_mistyped = is_unchecked and edit_distance(first.text, second.text) == 1
     return "close" if is_mistyped and not is_consecutive else "different"
 
 
@@ -217,8 +228,9 @@ def _postal_codes(demographics: Demographics) -> set[str]:
 
 def _is_same_address(first: Address, second: Address) -> bool:
     """Return whether the street agrees, with at least two of the house number, the postal code and the city."""
-    code = normalisation.postal_code(first.postal_code)
-    has_same_code = bool(code) and code == normalisation.postal_code(second.postal_code)
+    code, other_code = (normalisation.postal_code(address.postal_code) for address in (first, second))
+    # Two transposed characters are a typing error, whereas one other digit usually means the next district.
+    has_same_code = bool(code) and sorted(code) == sorted(other_code) and edit_distance(code, other_code) <= 1
     has_same_city = _is_same_place(compact(first.city), compact(second.city))
     first_streets, second_streets = (
         list(filter(None, map(normalisation.street, address.lines))) for address in (first, second)

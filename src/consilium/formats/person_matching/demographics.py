@@ -12,7 +12,8 @@ from typing import Annotated, Any, Final, Literal, cast
 
 import msgspec
 
-from consilium.formats.national_identifiers import OfficialNumber, numbers_of_patient
+from consilium.formats.national_identifiers import OfficialNumber
+from consilium.formats.patient_numbers import UNSTATED, numbers_of_patient
 from consilium.formats.person_matching import normalisation
 from consilium.formats.person_matching.names import generation_of, is_generation
 from consilium.formats.person_matching.scoring import birth_order_of, comparable_words, sex_of
@@ -60,6 +61,14 @@ class NationalNumber(msgspec.Struct, frozen=True, array_like=True):
 
     scheme: _Code = ""
     text: _Code = ""
+
+    def is_comparable_to(self, other: NationalNumber) -> bool:
+        """Return whether two numbers may be of one scheme, so that a person should have only one of them."""
+        if not (self.text and other.text):
+            return False
+        if UNSTATED in (self.scheme, other.scheme):
+            return len(self.text) == len(other.text)
+        return self.scheme == other.scheme
 
     def __repr__(self) -> str:
         return f"NationalNumber({self.scheme!r})"
@@ -133,9 +142,11 @@ def bounded(demographics: Demographics) -> Demographics:
         clipped_telephone = _clipped(telephone, CODE_BYTES_MAX)
         if digits := normalisation.telephone_digits(clipped_telephone):
             telephones.setdefault(digits, clipped_telephone)
+    stated_texts = {number.text for number in demographics.numbers if number.scheme != UNSTATED}
     numbers = dict.fromkeys(
         NationalNumber(_clipped(number.scheme, CODE_BYTES_MAX), _clipped(number.text, CODE_BYTES_MAX))
         for number in demographics.numbers
+        if number.scheme != UNSTATED or number.text not in stated_texts
     )
     return msgspec.structs.replace(
         demographics,
@@ -165,9 +176,7 @@ def describe(demographics: Demographics) -> dict[str, str]:
             "; ", (_address_text(address) for address in demographics.addresses if address.is_former)
         ),
         "telephone": _joined(", ", demographics.telephones),
-        "number": _joined(
-            ", ", (f"{number.scheme} ending in {number.text[-4:]}" for number in demographics.numbers)
-        ),
+        "number": _joined(", ", map(_number_text, demographics.numbers)),
     }
     return {label: _printable(text) for label, text in texts.items() if text}
 
@@ -175,6 +184,10 @@ def describe(demographics: Demographics) -> dict[str, str]:
 def _name_text(name: PersonName, suffix: str = "") -> str:
     has_suffix = any(is_generation(word) for word in f"{name.given} {name.family}".split()[1:])
     return _joined(" ", (name.given, name.family, "" if has_suffix else suffix))
+
+
+def _number_text(number: NationalNumber) -> str:
+    return _joined(" ", ("" if number.scheme == UNSTATED else number.scheme, f"ending in {number.text[-4:]}"))
 
 
 def _address_text(address: Address) -> str:

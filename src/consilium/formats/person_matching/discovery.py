@@ -8,7 +8,7 @@ different national numbers. docs/concepts/identity.md lists the rules.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from typing import Final, Literal
 
@@ -56,13 +56,15 @@ Frequency = Callable[[str], float]
 
 REVIEW_CANDIDATES_MAX: Final = 3
 CERTAIN_BITS_MIN: Final = 36
-"""The evidence that names and a birth date must give if nothing else confirms them."""
+"""The evidence that a match needs if no number, address or telephone confirms it."""
 BIRTH_DATE_BITS: Final = math.log2(80 * 365)
 """The evidence of an equal birth date, if births are spread evenly over 80 years."""
 CLOSE_BIRTH_DATE_COST_BITS: Final = 5
 """The evidence that a close birth date lacks, because about 32 dates are close to any date."""
 CLOSE_NAME_COST_BITS: Final = 3
 """The evidence that a close family name lacks. It assumes that eight times as many people have a close name."""
+POSTAL_CODE_BITS_MAX: Final = 6
+"""The most evidence that a shared postal code adds. It is limited because namesakes often live near each other."""
 _AT_LEAST_CLOSE: Final = ("same", "close")
 _RANKS: Final[Mapping[Level, int]] = {"same": 2, "close": 1, "different": -1}
 
@@ -135,6 +137,9 @@ def _is_certain(
     """Apply the three rules for a certain match to a pair without a veto."""
     if _may_be_relatives(asked, registered, comparison):
         return False
+    if comparison.number == "same" and not comparison.has_personal_number:
+        # The number may be that of a family's insurance card, so it cannot tell siblings apart.
+        return comparison.given == "same" and comparison.birth_date in _AT_LEAST_CLOSE
     if comparison.number == "same":
         levels = (comparison.given, comparison.family, comparison.birth_date)
         return sum(level in _AT_LEAST_CLOSE for level in levels) >= 2
@@ -159,7 +164,7 @@ def _may_be_relatives(asked: Demographics, registered: Demographics, comparison:
 def _has_rare_names(
     asked: Demographics, registered: Demographics, comparison: Comparison, frequency: Frequency
 ) -> bool:
-    """Return whether the names and the birth date give `CERTAIN_BITS_MIN` bits of evidence (Fellegi-Sunter)."""
+    """Return whether the names, birth date and postal code give enough evidence, as in the Fellegi-Sunter model."""
     if (
         comparison.given != "same"
         or comparison.has_swapped_names
@@ -175,9 +180,16 @@ def _has_rare_names(
         terms = [term for term in asked_terms & registered_terms if term.startswith(prefix)] or [
             term for term in asked_terms | registered_terms if term.startswith(prefix)
         ]
-        share = max(map(frequency, terms), default=1.0)
-        bits += -math.log2(share) if 0 < share < 1 else 0
+        bits += _rarity_bits(terms, frequency)
+    if CERTAIN_BITS_MIN - POSTAL_CODE_BITS_MAX <= bits < CERTAIN_BITS_MIN:
+        codes = [term for term in asked_terms & registered_terms if term.startswith("postal:")]
+        bits += _rarity_bits(codes, frequency)
     return bits >= CERTAIN_BITS_MIN
+
+
+def _rarity_bits(terms: Iterable[str], frequency: Frequency) -> float:
+    share = max(map(frequency, terms), default=1.0)
+    return -math.log2(share) if 0 < share < 1 else 0
 
 
 def _are_two_people(comparison: Comparison, *, is_multiple_birth: bool) -> bool:

@@ -31,9 +31,10 @@ def discovery_keys(demographics: Demographics) -> list[bytes]:
 
     Anyone can guess a key from the demographics, so it must go through the OPRF before it is stored or sent.
     """
-    keys: list[_Key] = [
-        ("number", number.scheme, number.text) for number in demographics.numbers if number.text
-    ]
+    # A number's key omits the scheme, because one of two members may not know it. The comparison checks it.
+    keys: list[_Key] = list(
+        dict.fromkeys(("number", number.text) for number in demographics.numbers if number.text)
+    )
     # Each kind gives its first key before any gives a second, so that former names cannot crowd out a kind.
     kinds = [list(dict.fromkeys(kind)) for kind in _keys_by_kind(demographics)]
     keys += (kind[rank] for rank in range(KEYS_MAX) for kind in kinds if rank < len(kind))
@@ -41,10 +42,13 @@ def discovery_keys(demographics: Demographics) -> list[bytes]:
 
 
 def name_terms(demographics: Demographics) -> set[str]:
-    """Return the terms that an index counts, such as `given:mirela` and `family:dorvasel`."""
+    """Return the terms that an index counts, such as `given:mirela`, `family:dorvasel` and `postal:10027`."""
     names = _names(demographics)
-    return {f"given:{given}" for given, _ in names if given} | {
-        f"family:{family}" for _, family in names if family
+    codes = (normalisation.postal_code(address.postal_code) for address in demographics.addresses)
+    return {
+        *(f"given:{given}" for given, _ in names if given),
+        *(f"family:{family}" for _, family in names if family),
+        *(f"postal:{code}" for code in codes if code),
     }
 
 

@@ -40,6 +40,7 @@ _SPELLINGS: Final = str.maketrans(
 )
 _VOWELS: Final = re.compile(r"(?<=[aou])e|(?<=a)a")
 """Removes the second vowel of transliterations, so that Müller, Mueller and Muller match."""
+_ASCII_WORD: Final = re.compile(r"[a-z0-9]+")
 _TITLES: Final = frozenset(
     {
         *("mr", "mrs", "ms", "miss", "mx", "sir", "dr", "prof", "professor", "med", "phd", "herr", "frau"),
@@ -122,6 +123,8 @@ def _formal_names_by_nickname() -> Mapping[str, frozenset[str]]:
 
 
 def _split(text: str) -> list[str]:
+    if text.isascii():  # This gives the same words as the general case, several times faster.
+        return _ASCII_WORD.findall(text.lower().replace("'", "").replace("`", ""))
     letters = unicodedata.normalize("NFKD", text.casefold())
     folded_text = "".join(letter for letter in letters if not unicodedata.combining(letter))
     return "".join(

@@ -10,8 +10,14 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from consilium.formats.person_matching.comparison import has_same_given_name
-from consilium.formats.person_matching.demographics import Address, Demographics, PersonName, bounded
+from consilium.formats.person_matching.comparison import has_placeholder_name, has_same_given_name
+from consilium.formats.person_matching.demographics import (
+    Address,
+    Demographics,
+    NationalNumber,
+    PersonName,
+    bounded,
+)
 from consilium.formats.person_matching.normalisation import date_parts, is_placeholder_name
 
 
@@ -24,7 +30,7 @@ def updated(earlier: Demographics, later: Demographics) -> Demographics:
     current_names = [name for name in later.names if not name.is_former]
     if not current_names:
         return _merged(earlier, later, (*later.names, *earlier.names))
-    earlier_name = next((name for name in _real_names(earlier) if not name.is_former), PersonName())
+    earlier_name = next((name for name in earlier.names if not name.is_former), PersonName())
     first_name = current_names[0]
     if not is_placeholder_name(first_name.given, first_name.family):
         first_name = PersonName(
@@ -51,27 +57,29 @@ def combined(parts: Sequence[Demographics]) -> Demographics:
                 replace(name, is_former=name.is_former or is_renamed) for name in _real_names(person)
             )
             names = [*part.names, *earlier_names]
-        elif person.names:
+        elif any(not name.is_former for name in person.names):
             added_names = (replace(name, is_former=True) for name in _real_names(part))
             names = [*person.names[:1], *added_names, *person.names[1:]]
         else:
-            names = list(part.names)
+            names = [*part.names, *person.names]
         is_answer = not (has_given_name or part.birth_date) and bool(person.addresses)
         addresses = _as_former(part.addresses) if is_answer else part.addresses
-        all_contacts = replace(part, addresses=addresses, telephones=(*part.telephones, *person.telephones))
-        person = _merged(person, all_contacts, names)
+        # The birth date of an unidentified patient is an estimate, so it replaces no other.
+        birth_date = "" if has_placeholder_name(part) and person.birth_date else part.birth_date
+        telephones = (*part.telephones, *person.telephones)
+        addition = replace(part, birth_date=birth_date, addresses=addresses, telephones=telephones)
+        person = _merged(person, addition, names)
     return person
 
 
 def changes_identity(earlier: Demographics, later: Demographics) -> bool:
     """Return whether a later version replaces the given name, the birth date, the sex or a national number."""
-    later_schemes = {number.scheme for number in later.numbers}
     dates = date_parts(earlier.birth_date), date_parts(later.birth_date)
     return (
         _replaces_given_name(earlier, later)
         or any(earlier_part != later_part for earlier_part, later_part in zip(*dates, strict=False))
         or len({earlier.sex, later.sex} - {""}) == 2
-        or any(number.scheme in later_schemes and number not in later.numbers for number in earlier.numbers)
+        or any(_is_replaced(number, later) for number in earlier.numbers)
     )
 
 
@@ -81,6 +89,11 @@ def _replaces_given_name(earlier: Demographics, later: Demographics) -> bool:
         for version in (earlier, later)
     )
     return bool(earlier_given and later_given) and not has_same_given_name(earlier_given, later_given)
+
+
+def _is_replaced(number: NationalNumber, later: Demographics) -> bool:
+    later_texts = [other.text for other in later.numbers if number.is_comparable_to(other)]
+    return bool(later_texts) and number.text not in later_texts
 
 
 def _real_names(demographics: Demographics) -> list[PersonName]:
@@ -94,7 +107,6 @@ def _as_former(addresses: Sequence[Address]) -> tuple[Address, ...]:
 def _merged(earlier: Demographics, later: Demographics, names: Sequence[PersonName]) -> Demographics:
     has_current_address = any(not address.is_former for address in later.addresses)
     earlier_addresses = _as_former(earlier.addresses) if has_current_address else earlier.addresses
-    later_schemes = {number.scheme for number in later.numbers}
     adds_no_date = earlier.birth_date.startswith(later.birth_date)
     return bounded(
         Demographics(
@@ -108,7 +120,7 @@ def _merged(earlier: Demographics, later: Demographics, names: Sequence[PersonNa
             telephones=later.telephones or earlier.telephones,
             numbers=(
                 *later.numbers,
-                *(number for number in earlier.numbers if number.scheme not in later_schemes),
+                *(number for number in earlier.numbers if not _is_replaced(number, later)),
             ),
         )
     )

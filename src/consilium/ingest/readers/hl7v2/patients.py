@@ -9,6 +9,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from consilium.formats.patient_numbers import PID_19_SYSTEM, numbers_of_patient, unstated_number
 from consilium.formats.us_core import origins
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
@@ -37,6 +38,7 @@ _ETHNIC_GROUPS: Final = {"H": ("2135-2", "Hispanic or Latino"), "N": ("2186-5", 
 """The CDC's equivalents of the codes in table 0189."""
 _MEDICAL_RECORD, _INTERNAL = "MR", "PI"
 _NUMBERS: Final = 3
+_NATIONAL_NUMBER: Final = 19
 _FORMER_NUMBERS: Final = (1,)
 _OLDER_NUMBERS: Final = (2, 4)
 """The PID fields that hold the identifier before HL7 v2.3.1."""
@@ -56,7 +58,7 @@ def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
     return without_empty(
         resourceType="Patient",
         extension=present(_origin(pid, 10, origins.RACE), _origin(pid, 22, origins.ETHNICITY)),
-        identifier=list(numbers),
+        identifier=[*numbers, *_national_number(pid, numbers)],
         name=each(_name, pid, 5),
         telecom=[
             {"system": "phone", "value": phone_number, "use": use}
@@ -99,6 +101,21 @@ def numbers(segment: Segment, authority: str) -> list[Json]:
     return [
         number if "system" in number or not authority else {**number, "system": authority}
         for number in identifiers
+    ]
+
+
+def _national_number(pid: Segment, numbers: Sequence[Json]) -> list[Json]:
+    """Convert PID-19, unless it is a placeholder or repeats a national number in PID-3. It never identifies a chart."""
+    number = unstated_number(pid.peek(_NATIONAL_NUMBER, part=1)) if numbers else None
+    known_numbers = numbers_of_patient({"identifier": numbers}) if number else []
+    if number is None or any(known.text == number.text for known in known_numbers):
+        return []
+    return [
+        {
+            "type": {"coding": [{"system": IDENTIFIER_TYPES, "code": "SS"}]},
+            "system": PID_19_SYSTEM,
+            "value": pid.text(_NATIONAL_NUMBER, 1, 1, 1),
+        }
     ]
 
 
