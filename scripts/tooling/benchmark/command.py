@@ -33,6 +33,7 @@ from scripts.tooling.benchmark import (
     imaging,
     inbox,
     journal,
+    matching,
     observers,
     opening,
     overload,
@@ -84,7 +85,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|state",
+        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
@@ -135,6 +136,9 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     )
     opening.add_options(
         commands.add_parser("opening", help="loading and opening a long chart, against the previous release")
+    )
+    matching.add_options(
+        commands.add_parser("matching", help="linked patients and false links, compared with Splink")
     )
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
@@ -405,6 +409,8 @@ def main() -> int:
         if (reason := fhir_load.missing()) is not None:
             return _left_out(options, reason)
         measurements = opening.run(options, progress)
+    elif options.command == "matching":
+        measurements = matching.run(options, progress)
     elif options.command == "steps":
         measurements = steps.run(options, progress)
     else:
