@@ -24,25 +24,32 @@ GOLDEN_PATTERNS = (
     "src/consilium/applications/*/tests/golden/**/*.json",
 )
 
+LATER_CHANGES = ("ChangeSharing",)
+"""The kinds of proposal that only a version after the release can create. Empty this before you write `frozen.json`.
+
+All versions store their proposals in one type. The released operations must still reject these kinds.
+"""
+
 
 def digest(value):
     return hashlib.sha256(json.dumps(value, sort_keys=True, default=repr).encode()).hexdigest()[:16]
 
 
-def shape(node):
+def shape(node, omitted=()):
     """Return the fields and limits of a type from `msgspec.inspect`, without class names and descriptions."""
     if isinstance(node, msgspec.inspect.Metadata):
-        return shape(node.type)
+        return shape(node.type, omitted)
     if isinstance(node, msgspec.Struct):
         names = [name for name in node.__struct_fields__ if name not in ("cls", "default_factory")]
-        return [type(node).__name__, {name: shape(getattr(node, name)) for name in names}]
+        return [type(node).__name__, {name: shape(getattr(node, name), omitted) for name in names}]
     if isinstance(node, tuple):
-        return [shape(item) for item in node]
+        kept = [item for item in node if getattr(getattr(item, "cls", None), "__name__", None) not in omitted]
+        return [shape(item, omitted) for item in kept]
     return None if node is msgspec.NODEFAULT else node
 
 
-def wire_shape(wire_type):
-    return None if wire_type is None else shape(msgspec.inspect.type_info(wire_type))
+def wire_shape(wire_type, omitted=()):
+    return None if wire_type is None else shape(msgspec.inspect.type_info(wire_type), omitted)
 
 
 def contract_digest(contract):
@@ -56,9 +63,12 @@ def contract_digest(contract):
         for spec in contract.operations
     }
     slots = {
-        slot.prefix.hex(): [slot.parts, wire_shape(slot.kind), slot.bytes_max] for slot in contract.slots
+        slot.prefix.hex(): [slot.parts, wire_shape(slot.kind, LATER_CHANGES), slot.bytes_max]
+        for slot in contract.slots
     }
-    return digest([operations, slots, {event.name: wire_shape(event.data) for event in contract.events}])
+    return digest(
+        [operations, slots, {event.name: wire_shape(event.data, LATER_CHANGES) for event in contract.events}]
+    )
 
 
 def rules():

@@ -33,7 +33,12 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.kernel.payments import INSTALMENT_SUFFIX, PAID, PLEDGED, drawdown, payment, pledge
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.kernel.signaling_kinds import RoomKind
-from consilium.contracts.kernel.switches import has_care_rules, has_strict_powers, protocol_version
+from consilium.contracts.kernel.switches import (
+    has_care_rules,
+    has_sharing_rules,
+    has_strict_powers,
+    protocol_version,
+)
 from consilium.contracts.kernel.workflow import Move, Workflow
 from consilium.contracts.network import documents
 from consilium.contracts.network.documents import (
@@ -128,6 +133,7 @@ __all__ = [
     "guardianship",
     "has_care_rules",
     "has_died",
+    "has_sharing_rules",
     "has_strict_powers",
     "identity",
     "institution_of",

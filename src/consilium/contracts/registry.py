@@ -68,6 +68,7 @@ from consilium.contracts.network import (
 )
 from consilium.contracts.people import (
     carried,
+    choices,
     credentials,
     guardianship,
     guests,
@@ -310,6 +311,21 @@ class Registry:
         return governance.next_validators(state, current)
 
 
+class _RegistryBeforeSharing(Registry):
+    """The registry of protocol versions 8 and 9, which never applies the rules that `has_sharing_rules` selects."""
+
+    def run(self, operation: Operation, context: OperationContext) -> bytes:
+        """Execute one operation like `Registry.run`, even if the block's time is after the activation of version 10."""
+        state = context.state
+        if not state.recall(switches.has_sharing_rules, context.time_ms):
+            return super().run(operation, context)
+        state.put(switches.SHARING_DEFERRED, b"1")
+        try:
+            return super().run(operation, context)
+        finally:
+            state.delete(switches.SHARING_DEFERRED)
+
+
 class _RegistryBeforeCare(Registry):
     """The registry of a protocol version before 8, which never applies the rules that `has_care_rules` selects."""
 
@@ -353,7 +369,7 @@ class Rulebook:
         self._applications = {
             (application.name, application.version): application for application in applications
         }
-        self._registry_cache: dict[tuple[tuple[rules.Rules, ...], bool], Registry] = {}
+        self._registry_cache: dict[tuple[tuple[rules.Rules, ...], bool, bool], Registry] = {}
 
     def versions(self) -> dict[str, list[int]]:
         """Return the supported versions of the shared contracts and of each application, by name."""
@@ -370,13 +386,17 @@ class Rulebook:
 
     def at(self, state: StateReader, time_ms: int) -> Registry:
         """Return the registry of the contracts in force for this state and block time."""
-        cache_key = rules.in_force(state, time_ms), rules.last_with_powers(state, time_ms) is not None
+        had_powers = rules.last_with_powers(state, time_ms) is not None
+        has_sharing_rule = had_powers and state.get(choices.RULE.key()) is not None
+        cache_key = rules.in_force(state, time_ms), had_powers, has_sharing_rule
         registry = self._registry_cache.get(cache_key)
         if registry is None:
             registry = self._registry_cache[cache_key] = self._build_registry(*cache_key)
         return registry
 
-    def _build_registry(self, active_versions: tuple[rules.Rules, ...], had_powers: bool) -> Registry:
+    def _build_registry(
+        self, active_versions: tuple[rules.Rules, ...], had_powers: bool, has_sharing_rule: bool
+    ) -> Registry:
         unsupported_versions = [
             f"{contract.name}, version {contract.version}"
             for contract in active_versions
@@ -393,8 +413,13 @@ class Rulebook:
         protocol_version = max(
             (contract.version for contract in active_versions if contract.name == rules.SHARED), default=0
         )
-        if protocol_version >= rules.CARE_VERSION_MIN:
+        if protocol_version >= rules.SHARING_VERSION_MIN:
             return Registry(contracts)
+        if has_sharing_rule:
+            # The default and the choices outlast a return from version 10, so patients must still be able to choose.
+            contracts.append(sharing.CONTRACT)
+        if protocol_version >= rules.CARE_VERSION_MIN:
+            return _RegistryBeforeSharing(contracts)
         if protocol_version >= rules.POWERS_VERSION_MIN:
             return _RegistryBeforeCare(contracts)
         return _RegistryBeforePowers([*contracts, *(_KEPT_AFTER_RETURN if had_powers else ())])

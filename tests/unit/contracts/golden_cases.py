@@ -58,11 +58,13 @@ from tests.unit.contracts import (
     golden_managed_cases,
     golden_offline_key_cases,
     golden_operator_cases,
+    golden_sharing_cases,
     golden_writing_cases,
 )
 from tests.unit.contracts.records.records_fixtures import _SHARED, beginning, sharing
 
 _FIRST = Registry((*SHARED[1], *(plugins.versions(name)[-1] for name in plugins.names())))
+_NINTH = Registry(SHARED[9])
 
 Case = tuple[str, Callable[[ContractHarness], tuple[bytes, codec.Wire]]]
 """A name, and what prepares the world and returns (sender, body)."""
@@ -114,6 +116,8 @@ def perform(state: StateReader, case: dict[str, Any]) -> dict[str, Any]:
 
 def _rules(case: dict[str, Any]) -> Registry:
     """Return version 1 of all rules if it has the operation, unless the case names another version."""
+    if case.get("shared") == 3:
+        return _NINTH  # Versions 3 to 9 agree on these cases.
     is_first = case["operation"] in _FIRST.operations and "shared" not in case
     return _FIRST if is_first else plugins.registry()
 
@@ -143,6 +147,7 @@ def build() -> dict[str, list[dict[str, Any]]]:
         **golden_managed_cases.CASES,
         **golden_offline_key_cases.CASES,
         **golden_operator_cases.CASES,
+        **golden_sharing_cases.CASES,
         **golden_writing_cases.CASES,
     }
     for name in plugins.names():
@@ -151,6 +156,8 @@ def build() -> dict[str, list[dict[str, Any]]]:
     for name, cases in golden_writing_cases.AMENDED.items():
         kept = [case for case in everything[name] if case[0] not in golden_writing_cases.GONE]
         golden[f"third/{name}"] = [_case(name, *case, shared=3) for case in (*kept, *cases)]
+    for name, cases in golden_sharing_cases.AMENDED.items():
+        golden[f"tenth/{name}"] = [_case(name, *case, shared=10) for case in cases]
     return golden
 
 
@@ -195,6 +202,7 @@ def _case(
             "replication.",
             "research.",
             "rules.",
+            "sharing.propose",
             "writing.stop",
         )
     ):

@@ -15,12 +15,14 @@ import pytest
 from consilium.appkit import plugins
 from consilium.ledger.state import MemoryState
 from tests.support.tables import for_each
-from tests.unit.contracts import golden_cases, golden_writing_cases
+from tests.unit.contracts import golden_cases, golden_sharing_cases, golden_writing_cases
 from tests.unit.contracts.golden_fixtures import FOLDER, PROJECT, file_of
 
 AMENDED = [f"third/{name}" for name in golden_writing_cases.AMENDED]
 """What version 3 of the shared rules does otherwise than version 1, whose files never change."""
-OPERATIONS = sorted([*plugins.registry().operations, *AMENDED])
+OPERATIONS = sorted(
+    [*plugins.registry().operations, *AMENDED, *(f"tenth/{name}" for name in golden_sharing_cases.AMENDED)]
+)
 
 
 def load(operation: str) -> list[dict[str, Any]]:
@@ -73,5 +75,7 @@ def test_another_messagepack_library_writes_the_same_bytes(operation: str) -> No
 
 def test_no_golden_file_is_obsolete() -> None:
     files = [*FOLDER.glob("*.json"), *(PROJECT / "src/consilium/applications").glob("*/tests/golden/*.json")]
-    named = [path.stem for path in files] + [f"third/{path.stem}" for path in (FOLDER / "third").glob("*")]
+    named = [path.stem for path in files] + [
+        f"{path.parent.name}/{path.stem}" for path in FOLDER.glob("*/*.json")
+    ]
     assert sorted(named) == OPERATIONS

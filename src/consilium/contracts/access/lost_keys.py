@@ -100,6 +100,7 @@ def awaits_review(state: StateReader, stored_consent: consent.Consent, reviewer:
         and stored_consent.parent is None
         and stored_consent.revoked_ms is None
         and consent.is_suspended(state, stored_consent)
+        and not consent.is_ended_by_refusal(state, stored_consent)
         and any(
             provision.effect == consent.PERMIT and time_ms < provision.not_after
             for provision in stored_consent.provisions

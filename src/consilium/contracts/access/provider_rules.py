@@ -5,12 +5,13 @@ For example, a licensing authority cannot attest a treatment, and a hospital can
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from consilium.contracts.access import consent, representatives_consent, treatment
 from consilium.contracts.kernel.compartments import COMPARTMENTS
 from consilium.contracts.kernel.operation import amended
-from consilium.contracts.people import choices, protection
+from consilium.contracts.people import choices, identity, protection
 from consilium.contracts.people.attestation import institution_of
 from consilium.contracts.records import records
 from consilium.contracts.writing import amended as writing
@@ -32,6 +33,11 @@ def witnesses_of(state: StateReader, patient: bytes) -> list[bytes]:
     return list(dict.fromkeys(witnesses))
 
 
+def permits_everybody(provisions: Iterable[consent.Provision]) -> bool:
+    """Return whether any of these provisions is a permit that names no reader."""
+    return any(provision.effect == consent.PERMIT and provision.actors is None for provision in provisions)
+
+
 def _attest(body: treatment.AttestTreatment, context: OperationContext) -> None:
     treatment.attest(body, context)
     state, witness = context.state, body.witness
@@ -47,15 +53,14 @@ def _end(body: treatment.EndTreatment, context: OperationContext) -> None:
     """Let an account's holder end a treatment too, because it may find that a link was wrong."""
     relationship = treatment.RELATIONSHIPS.get(context.state, body.relationship)
     holder = None if relationship is None else choices.holder_of(context.state, relationship.patient)
-    writing.end_treatment(body, context, holder)
+    is_active = holder is not None and identity.manages_patients(context.state, holder)
+    writing.end_treatment(body, context, holder if is_active else None)
 
 
 def _grant(body: consent.GrantConsent, context: OperationContext) -> None:
     representatives_consent.grant(body, context)
-    permits_everybody = any(
-        provision.effect == consent.PERMIT and provision.actors is None for provision in body.provisions
-    )
-    if permits_everybody and protection.PROTECTIONS.get(context.state, body.patient) is not None:
+    is_protected = protection.PROTECTIONS.get(context.state, body.patient) is not None
+    if is_protected and permits_everybody(body.provisions):
         raise Refused("consent.reader_needed", body.patient.hex())
 
 

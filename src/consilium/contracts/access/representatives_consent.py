@@ -18,7 +18,7 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 
-def grant(body: GrantConsent, context: OperationContext) -> None:
+def _grant(body: GrantConsent, context: OperationContext) -> None:
     """Execute `consent.grant` as in version 6, and keep a representative within their own rights."""
     relatives.grant(body, context)
     if context.sender == body.patient or not has_strict_powers(context.state, context.time_ms):
@@ -84,4 +84,7 @@ def _may_revoke(stored_consent: Consent, context: OperationContext) -> bool:
     return not (is_restricted and blocks.binds(state, stored_consent, sender))
 
 
-CONSENT: Final = amended(relatives.CONSENT, {"consent.grant": grant, "consent.revoke": _revoke})
+grant: Final = _grant
+"""The public name of a handler whose own name `tests/released/frozen.json` records."""
+
+CONSENT: Final = amended(relatives.CONSENT, {"consent.grant": _grant, "consent.revoke": _revoke})

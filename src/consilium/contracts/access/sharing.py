@@ -48,7 +48,8 @@ class Choose(codec.Wire, frozen=True):
 
     `chosen_ms` is when she decided, and a later time counts as the block's. A choice never replaces a newer one.
     `ends_permits` ends the permits that she had granted by then. A second provider's `countersignature` lets an
-    agreement lift a refusal that another has recorded. Repeating the newest `form` changes nothing.
+    agreement lift a refusal that another has recorded, and then `chosen_ms` must not be later than the block's time.
+    Repeating the newest `form` with the same decision changes nothing.
     """
 
     patient: fields.Patient
@@ -63,7 +64,8 @@ class Choose(codec.Wire, frozen=True):
 class CopyChoice(codec.Wire, frozen=True):
     """`sharing.copy`: an account's holder applies the choice that the patient made for another account, or removes it.
 
-    The operation does not name that account. A copy cannot lift a refusal of this account that another has recorded.
+    The operation does not name that account. A copy lifts this account's own refusal only if the holder alone has
+    recorded that refusal, and the copy is newer.
     """
 
     patient: fields.Patient
@@ -84,7 +86,7 @@ def _propose(body: ProposeSharing, context: OperationContext) -> ballot.VoteCoun
 def _choose(body: Choose, context: OperationContext) -> None:
     _require_account(body.patient, context)
     method, entry = _method_of(body, context), choices.choices_of(context.state, body.patient)
-    if entry.own is not None and entry.own.form == body.form:
+    if entry.own is not None and (entry.own.form, entry.own.decision) == (body.form, body.decision):
         return
     chosen_ms = min(body.chosen_ms, context.time_ms)
     ends_permits = body.ends_permits and body.decision == REFUSED
@@ -99,8 +101,8 @@ def _choose(body: Choose, context: OperationContext) -> None:
     )
     if any(earlier is not None and _is_outdated(choice, earlier) for earlier in (entry.own, entry.copied)):
         raise Refused("sharing.outdated", body.patient.hex())
-    if (current := entry.copied or entry.own) is not None and current.decision == REFUSED:
-        choice = _after_refusal(choice, current)
+    for refusal in entry.refusals:
+        choice = _after_refusal(choice, refusal)
     if choice.decision == AGREED and preferences.preferences_of(context.state, body.patient).opt_out:
         raise Refused("sharing.refusal_stands", "the patient has set the preference `opt_out`")
     _store(body.patient, Choices(choice), context)
@@ -113,20 +115,34 @@ def _is_outdated(choice: Choice, earlier: Choice) -> bool:
 
 def _after_refusal(choice: Choice, refusal: Choice) -> Choice:
     """Return the choice that follows a refusal. Raises Refused `sharing.refusal_stands`."""
-    if choices.may_lift(choice, refusal):
-        return choice
-    if choice.decision == AGREED:
-        recorder = "the patient or a guardian" if refusal.recorded_by is None else refusal.recorded_by.hex()
-        raise Refused("sharing.refusal_stands", f"{recorder} has recorded it")
-    # Otherwise a provider could repeat another's refusal, and then lift it as its own.
-    return msgspec.structs.replace(choice, method=refusal.method, recorded_by=refusal.recorded_by)
+    if choice.decision == REFUSED:
+        return _repeated_refusal(choice, refusal)
+    if not choices.may_lift(choice, refusal):
+        recorders = [provider.hex() for provider in (refusal.recorded_by, refusal.witness) if provider]
+        recorder = "the patient or a guardian" if refusal.recorded_by is None else " and ".join(recorders)
+        raise Refused("sharing.refusal_stands", f"{recorder} recorded it")
+    return choice
+
+
+def _repeated_refusal(new: Choice, earlier: Choice) -> Choice:
+    """Return a refusal that is as hard to lift as both of these.
+
+    Otherwise a provider could repeat another's refusal, or record one in advance, and then lift both as its own.
+    """
+    if new.method == "key" or (new.recorded_by is None and earlier.method != "key"):
+        return new
+    if earlier.recorded_by is None:
+        return msgspec.structs.replace(new, method=earlier.method, recorded_by=None, witness=new.recorded_by)
+    other_recorder = earlier.witness if earlier.recorded_by == new.recorded_by else earlier.recorded_by
+    return msgspec.structs.replace(new, witness=other_recorder or new.witness)
 
 
 def _method_of(body: Choose, context: OperationContext) -> choices.Method:
     """Return how the sender makes the choice. Raises Refused `sharing.not_allowed`."""
     state, sender, patient = context.state, context.sender, body.patient
     capacity = representation.speaks_as(context, patient)
-    if capacity == representation.PATIENT and protection.PROTECTIONS.get(state, patient) is None:
+    has_own_key = protection.PROTECTIONS.get(state, sender) is None
+    if capacity == representation.PATIENT and has_own_key:
         return "key"
     if choices.is_provider(state, sender):
         treats_patient = any(
@@ -135,7 +151,7 @@ def _method_of(body: Choose, context: OperationContext) -> choices.Method:
         )
         if sender == choices.holder_of(state, patient) or (treats_patient and body.decision == REFUSED):
             return "import" if body.is_imported else "desk"
-    if capacity == representation.GUARDIAN:
+    if capacity == representation.GUARDIAN and has_own_key:
         return "guardian"
     raise Refused("sharing.not_allowed", patient.hex())
 
@@ -143,6 +159,8 @@ def _method_of(body: Choose, context: OperationContext) -> choices.Method:
 def _witness_of(body: Choose, context: OperationContext) -> bytes | None:
     if body.countersignature is None:
         return None
+    if body.chosen_ms > context.time_ms:  # Otherwise the same signature could lift her next refusal too.
+        raise Refused("sharing.not_allowed", "a countersigned choice cannot have a time in the future")
     unsigned_body = msgspec.structs.replace(body, countersignature=None)
     witness = require_other_institution(
         body.countersignature, "sharing.choose", unsigned_body, (context.sender,), context
@@ -159,20 +177,23 @@ def _copy(body: CopyChoice, context: OperationContext) -> None:
         raise Refused("sharing.not_allowed", body.patient.hex())
     entry = choices.choices_of(state, body.patient)
     if copy is not None:
-        own = entry.own
-        if (
-            own is not None
-            and (own.decision, copy.decision) == (REFUSED, AGREED)
-            and own.recorded_by != sender
-        ):
-            raise Refused("sharing.refusal_stands", "this account has a refusal of its own")
         copy = msgspec.structs.replace(
             copy,
             chosen_ms=min(copy.chosen_ms, context.time_ms),
             permits_ended_ms=min(copy.permits_ended_ms, context.time_ms),
         )
+        if entry.own is not None and (entry.own.decision, copy.decision) == (REFUSED, AGREED):
+            _require_copy_may_lift(copy, entry.own, sender)
     if copy != entry.copied:
         _store(body.patient, Choices(entry.own, copy), context)
+
+
+def _require_copy_may_lift(copy: Choice, refusal: Choice, holder: bytes) -> None:
+    """Treat a copied agreement as the holder's own, because the ledger cannot check the recorders that it names."""
+    if (refusal.recorded_by, refusal.witness) != (holder, None):
+        raise Refused("sharing.refusal_stands", "this account has a refusal of its own")
+    if _is_outdated(copy, refusal):
+        raise Refused("sharing.outdated", "this account has a newer refusal")
 
 
 def _require_account(patient: bytes, context: OperationContext) -> None:

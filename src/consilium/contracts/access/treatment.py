@@ -120,7 +120,7 @@ def relationships_between(
     ]
 
 
-def attest(body: AttestTreatment, context: OperationContext) -> None:
+def _attest(body: AttestTreatment, context: OperationContext) -> None:
     """Execute `treatment.attest`: check the witness, and store and index the relationship."""
     state, institution = context.state, context.sender
     if identity.require(state, institution).kind != identity.INSTITUTION:
@@ -203,10 +203,13 @@ def end_treatment(body: EndTreatment, context: OperationContext, holder: bytes |
     ENDED.emit(context, [relationship.patient, relationship.institution], event)
 
 
+attest: Final = _attest
+"""The public name of a handler whose own name `tests/released/frozen.json` records."""
+
 CONTRACT: Final = Contract(
     name="treatment",
     operations=(
-        OperationSpec("treatment.attest", AttestTreatment, attest, quota=Quota.CARE),
+        OperationSpec("treatment.attest", AttestTreatment, _attest, quota=Quota.CARE),
         OperationSpec(
             "treatment.end", EndTreatment, end_treatment, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
         ),

@@ -21,6 +21,8 @@ POWERS_VERSION_MIN: Final = 7
 """The first protocol version with the stricter rules for representatives, recoveries and the keys of the deceased."""
 CARE_VERSION_MIN: Final = 8
 """The first protocol version in which a correction and a consent for treatment are bases for writing."""
+SHARING_VERSION_MIN: Final = 10
+"""The first protocol version with providers, and with the patient's choice about sharing."""
 SWITCHES_MAX: Final = 96
 WAITING_MAX: Final = 8
 """The maximum number of pending upgrades."""
@@ -92,6 +94,8 @@ Nodes that lack version 7 execute that block too, and must get the same result.
 """
 CARE_DEFERRED: Final = keys.RULES + b"deferred8"
 """The counterpart of POWERS_DEFERRED for the last block before protocol version 8."""
+SHARING_DEFERRED: Final = keys.RULES + b"deferred10"
+"""The counterpart of POWERS_DEFERRED for the last block before protocol version 10."""
 
 
 def protocol_version(state: StateReader, time_ms: int) -> int:
@@ -122,3 +126,10 @@ def has_care_rules(state: StateReader, time_ms: int) -> bool:
     if protocol_version(state, time_ms) < CARE_VERSION_MIN:
         return False
     return protocol_version(state, 0) >= CARE_VERSION_MIN or state.get(CARE_DEFERRED) is None
+
+
+def has_sharing_rules(state: StateReader, time_ms: int) -> bool:
+    """Return whether the network has activated the rules of protocol version 10."""
+    if protocol_version(state, time_ms) < SHARING_VERSION_MIN or not has_care_rules(state, time_ms):
+        return False
+    return protocol_version(state, 0) >= SHARING_VERSION_MIN or state.get(SHARING_DEFERRED) is None

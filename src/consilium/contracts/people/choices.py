@@ -28,10 +28,10 @@ Method = Literal["key", "guardian", "desk", "import"]
 
 
 class ChangeSharing(codec.Wire, frozen=True, tag=60):
-    """A change that sets the default for patients who have not been asked, and lists the providers in ascending order.
+    """`sharing.found`: in the genesis document only, sets the default for patients who have not been asked, and lists
+    the providers in ascending order. It is also the change that `sharing.propose` puts to a vote.
 
-    Only those members find patients at each other, attest treatments and record choices. It is also the body of
-    `sharing.found`, which makes the change in the genesis document.
+    Only those members find patients at each other, attest treatments and record choices.
     """
 
     default: Annotated[Default, fields.RULE]
@@ -42,8 +42,8 @@ class Choice(codec.Wire, frozen=True):
     """A patient's decision about sharing.
 
     `recorded_by` is the provider that recorded it, or None if a person used their own key. `form` is the id under which
-    that provider keeps the evidence. `witness` is a second provider that confirmed it. The permits that were granted
-    before `permits_ended_ms` have ended.
+    that provider keeps the evidence. `witness` is a second provider that confirmed it, by a countersignature or by
+    recording a refusal too. The permits that were granted before `permits_ended_ms` have ended.
     """
 
     decision: Annotated[Decision, fields.FLAG]
@@ -69,6 +69,13 @@ class Choices(codec.Wire, frozen=True):
         """The time before which no permit counts."""
         return max((choice.permits_ended_ms for choice in (self.own, self.copied) if choice), default=0)
 
+    @property
+    def refusals(self) -> list[Choice]:
+        """The refusals that an agreement must lift, with the account's own first."""
+        if self.copied is not None and self.copied.decision == AGREED:
+            return []
+        return [choice for choice in (self.own, self.copied) if choice and choice.decision == REFUSED]
+
 
 RULE: Final = Slot(keys.SHARING_RULE, (), ChangeSharing, 4_096)
 CHOICES: Final = Slot(keys.CHOICES, (ID_BYTES,), Choices, 256)
@@ -89,6 +96,12 @@ def choice_of(state: StateReader, patient: bytes) -> Choice | None:
         return OPT_OUT_PREFERENCE
     entry = choices_of(state, patient)
     return entry.copied or entry.own
+
+
+def has_refused(state: StateReader, patient: bytes) -> bool:
+    """Return whether a refusal is in force in an account, whatever the members' default is."""
+    choice = choice_of(state, patient)
+    return choice is not None and choice.decision == REFUSED
 
 
 def is_shared(state: StateReader, patient: bytes, institution: bytes) -> bool:
@@ -123,8 +136,9 @@ def holder_of(state: StateReader, patient: bytes) -> bytes | None:
 def may_lift(agreement: Choice, refusal: Choice) -> bool:
     """Return whether an agreement may replace a refusal: by her key, by the refusal's recorder or by two providers.
 
-    A guardian's key lifts any refusal but the patient's own.
+    A guardian's key lifts any refusal but the patient's own. No single provider lifts a refusal that two have recorded.
     """
     if agreement.recorded_by is None:
         return agreement.method == "key" or refusal.method != "key"
-    return agreement.recorded_by == refusal.recorded_by or agreement.witness is not None
+    is_sole_recorder = agreement.recorded_by == refusal.recorded_by and refusal.witness is None
+    return is_sole_recorder or agreement.witness is not None

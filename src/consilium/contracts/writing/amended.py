@@ -40,7 +40,7 @@ def destination_of(
     return records.destination_of(state, author, compartment_id, epoch_number)
 
 
-def end_treatment(
+def _end_treatment(
     body: treatment.EndTreatment, context: OperationContext, holder: bytes | None = None
 ) -> None:
     """End a treatment relationship, and store its id separately, because it leaves the active index but still entitles
@@ -70,6 +70,9 @@ def _declare(body: emergency.Declare, context: OperationContext) -> None:
         reasons.tie(context.state, body.patient, emergency_access.institution, emergency=body.glass)
 
 
+end_treatment: Final = _end_treatment
+"""The public name of a handler whose own name `tests/released/frozen.json` records."""
+
 RECORDS: Final = amended(records.CONTRACT, {"records.anchor": _anchor})
-TREATMENT: Final = amended(treatment.CONTRACT, {"treatment.end": end_treatment})
+TREATMENT: Final = amended(treatment.CONTRACT, {"treatment.end": _end_treatment})
 EMERGENCY: Final = amended(emergency.CONTRACT, {"emergency.declare": _declare})

@@ -72,7 +72,7 @@ def test_the_patients_opt_out_or_denial_overrides_the_policy(world: ContractHarn
 
 def test_the_patient_can_end_a_relationship_but_a_third_party_cannot(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
-    for who in (NORTH, DORA, PAUL):
+    for who in (WEST, DORA, PAUL):
         assert world.refused(who, care.ending()) == "treatment.not_yours"
     world.ok(PETRA, care.ending())
     assert world.refused(SOUTH, care.ending()) == "treatment.ended_already"

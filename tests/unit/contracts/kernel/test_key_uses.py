@@ -16,6 +16,7 @@ OPERATIONS_BY_PHRASE = {
         "records.anchor_segment",
         "request records": "access.request disclosure.consult",
         "attest or end treatment": "treatment.attest treatment.end",
+        "record choices about sharing": "sharing.choose sharing.copy",
         "close and review emergency accesses": """
             emergency.close emergency.declare emergency.report_overdue emergency.review
         """,
@@ -66,7 +67,7 @@ OPERATIONS_BY_PHRASE = {
         "vote": """
             allowance.propose documents.adopt federation.end federation.recognise governance.admit governance.propose
             governance.vote governance.withdraw keys.propose offline_key.propose operators.propose
-            replication.propose research.propose writing.stop
+            replication.propose research.propose sharing.propose writing.stop
         """,
         "approve new rules": "rules.switch",
         "announce your departure": "custody.leave",

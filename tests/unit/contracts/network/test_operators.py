@@ -33,7 +33,7 @@ GRAVE_OPERATIONS = """
     allowance.propose custody.leave documents.adopt federation.end federation.recognise governance.admit
     governance.propose governance.replace_key governance.vote governance.withdraw identity.add_key identity.revoke_key
     keys.propose keys.replace offline_key.propose offline_key.register operators.declare operators.propose
-    replication.propose research.propose rules.switch summary.set_key writing.stop
+    replication.propose research.propose rules.switch sharing.propose summary.set_key writing.stop
 """
 
 

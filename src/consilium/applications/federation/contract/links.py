@@ -15,6 +15,7 @@ from consilium.contracts.api import (
     fields,
     foreign,
     has_care_rules,
+    has_sharing_rules,
     has_strict_powers,
     identity,
 )
@@ -39,6 +40,7 @@ SUPPORTED_VERSIONS: Final = (6,)
 SUPPORTED_VERSIONS_FROM_7: Final = (6, 7)
 SUPPORTED_VERSIONS_FROM_8: Final = (6, 7, 8, 9)
 """Every node that supports version 8 also understands version 9."""
+SUPPORTED_VERSIONS_FROM_10: Final = (*SUPPORTED_VERSIONS_FROM_8, 10)
 LINKS_MAX: Final = 32
 INSTITUTIONS_MAX: Final = 64
 ADDRESSES_MAX: Final = 8
@@ -218,10 +220,12 @@ INSTITUTIONS: Final = application_slot(NAME, "institutions", (ID_BYTES,), Foreig
 def require_supported(state: StateReader, remote_version: int, time_ms: int) -> int:
     """Return the other network's protocol version, or raise Refused `federation.unsupported_version`.
 
-    Versions 7 and 8 are accepted only after this network's own vote for them, because older nodes refuse such a link.
+    Versions 7, 8 and 10 are accepted only after this network's own vote, because older nodes refuse such a link.
     """
     versions: tuple[int, ...] = SUPPORTED_VERSIONS
-    if has_care_rules(state, time_ms):
+    if has_sharing_rules(state, time_ms):
+        versions = SUPPORTED_VERSIONS_FROM_10
+    elif has_care_rules(state, time_ms):
         versions = SUPPORTED_VERSIONS_FROM_8
     elif has_strict_powers(state, time_ms):
         versions = SUPPORTED_VERSIONS_FROM_7

@@ -114,14 +114,15 @@ def test_a_network_with_version_7_links_to_versions_6_and_7(world):
     assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
 
 
-def test_a_network_with_version_8_links_to_versions_6_to_8(world):
-    switches = rules.Switches([rules.Switched(rules.SHARED, 8, 0, True)], [])
+@pytest.mark.parametrize(("own_version", "newest_version"), [(8, 9), (9, 9), (max(SHARED), max(SHARED))])
+def test_a_network_links_only_to_versions_that_all_its_nodes_understand(world, own_version, newest_version):
+    switches = rules.Switches([rules.Switched(rules.SHARED, own_version, 0, True)], [])
     world.state.apply([(rules.SWITCHES.key(), codec.encode(switches))])
     remote = linked(world)
-    for version in range(7, max(SHARED) + 1):
+    for version in range(7, newest_version + 1):
         remote.run_version(version)
         world.ok(NORTH, remote.recognising(replace(NETWORK, name=f"Version {version}")))
-    remote.run_version(max(SHARED) + 1)
+    remote.run_version(newest_version + 1)
     assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
 
 

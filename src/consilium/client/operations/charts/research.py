@@ -26,6 +26,7 @@ from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
 from consilium.contracts.kernel.purposes import covers
 from consilium.contracts.network import ballot, research
+from consilium.contracts.people import choices
 from consilium.contracts.records import records
 from consilium.formats.fhir.coded_facts import Resource, resources
 from consilium.ledger.errors import Refused
@@ -226,7 +227,7 @@ def _exclusion_reason(
             return ruling.basis
         if any(opinion.may_deny for opinion in question.opinions):
             return CONDITIONAL
-        reason = OPTED_OUT if facts.opt_out else SILENT
+        reason = OPTED_OUT if choices.has_refused(state, patient) else SILENT
     return reason
 
 

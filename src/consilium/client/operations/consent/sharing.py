@@ -19,12 +19,13 @@ from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.sharing import Choose, CopyChoice, ProposeSharing
 from consilium.contracts.network.ballot import VoteCounted
+from consilium.contracts.network.rules import SHARING_VERSION_MIN
 from consilium.contracts.people import choices
 from consilium.contracts.people.choices import ChangeSharing, Choice, Decision, Default
 from consilium.ledger import codec
 from consilium.ledger.execution import RESULT_BYTES_MAX
 
-SHARED_VERSION_MIN: Final = 10
+SHARED_VERSION_MIN: Final = SHARING_VERSION_MIN
 
 
 async def rule(session: Session) -> ChangeSharing | None:
@@ -87,7 +88,7 @@ async def choose(
         keep_permits: Whether a refusal leaves her earlier permits in force.
         chosen_ms: When she decided. The default is now.
         is_imported: Whether the choice comes from a provider's systems, and not from its desk.
-        form: The id under which a provider keeps the evidence. Repeating the newest one changes nothing.
+        form: The id under which a provider keeps the evidence. Repeating the newest choice changes nothing.
         countersigner: The wallet of a second provider, which lifts a refusal that another has recorded.
 
     Returns:
@@ -97,6 +98,9 @@ async def choose(
         Refused: `sharing.not_allowed`, `sharing.outdated`, `sharing.refusal_stands`, and as `Session.submit`.
     """
     time_ms = codec.UINT_MAX if chosen_ms is None else chosen_ms
+    if countersigner is not None:
+        # The ledger needs a time that has passed, so that the signature cannot lift a later refusal.
+        time_ms = min(time_ms, await session.tip_ms() + 1)
     ends_permits = decision == choices.REFUSED and not keep_permits
     body = Choose(patient, form or new_id(), decision, time_ms, is_imported, ends_permits)
     if countersigner is not None:
@@ -115,6 +119,6 @@ async def copy(session: Session, patient: bytes, choice: Choice | None) -> Commi
         The committed transaction.
 
     Raises:
-        Refused: `sharing.not_allowed`, `sharing.refusal_stands`, and as `Session.submit`.
+        Refused: `sharing.not_allowed`, `sharing.outdated`, `sharing.refusal_stands`, and as `Session.submit`.
     """
     return await session.act("sharing.copy", CopyChoice(patient, choice), certified=True)
