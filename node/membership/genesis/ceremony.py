@@ -212,7 +212,7 @@ def build_genesis(
                 )
             names_by_value[field_value] = card.name
     founders = {card.institution for card in sorted_cards}
-    for institution in (*terms.issuers, *terms.authorities):
+    for institution in (*terms.issuers, *terms.authorities, *(terms.providers or ())):
         if institution not in founders:
             raise Refused("founding.bad_terms", f"{institution.hex()} is not a founder")
     genesis = Genesis(
@@ -224,6 +224,7 @@ def build_genesis(
             *(operation("identity.found", _founding(card, terms)) for card in sorted_cards),
             *_settings(sorted_cards, terms),
             *first_rules(terms.versions),
+            *_sharing(founders, terms),
         ],
     )
     # The round trip enforces the wire limits here, rather than when a node starts.
@@ -327,6 +328,20 @@ def _settings(cards: Sequence[FoundingCard], terms: Terms) -> list[Operation]:
     if len(cards) > 1:
         return []
     return [operation("settings.found", msgspec.structs.replace(DEFAULTS, sensitive_threshold_min=1))]
+
+
+def _sharing(founders: set[bytes], terms: Terms) -> list[Operation]:
+    """Return the operation that sets the default for sharing, if the founders have chosen one."""
+    rule = terms.sharing_rule(founders)
+    if rule is None:
+        return []
+    if terms.versions.get(rules.SHARED, max(SHARED)) < rules.SHARING_VERSION_MIN:
+        raise Refused("founding.bad_terms", f"sharing needs protocol version {rules.SHARING_VERSION_MIN}")
+    if not rule.providers:
+        raise Refused(
+            "founding.bad_terms", "sharing needs a provider, so list the founders that treat patients"
+        )
+    return [operation("sharing.found", rule)]
 
 
 def _founding(card: FoundingCard, terms: Terms) -> identity.FoundInstitution:

@@ -7,7 +7,7 @@ cluster.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -19,7 +19,7 @@ from consilium.contracts.kernel.settings import (
     Settings,
     require_sound,
 )
-from consilium.contracts.people import identity
+from consilium.contracts.people import choices, identity
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -37,13 +37,24 @@ class Terms:
     """The founders' terms. `issuers` and `authorities` are 16-byte institution ids.
 
     If `settings` is None, the defaults apply, with a custodian threshold of 1 for a single founder. `versions`
-    replaces the default versions of contracts by name, and 0 leaves an application off.
+    replaces the default versions of contracts by name, and 0 leaves an application off. `sharing` is the default for
+    patients who have not been asked, or None to leave it to a vote. Without `providers`, every founder that is not an
+    authority is a provider.
     """
 
     issuers: tuple[bytes, ...] = ()
     authorities: tuple[bytes, ...] = ()
     settings: Settings | None = None
     versions: Mapping[str, int] = field(default_factory=dict)
+    sharing: choices.Default | None = None
+    providers: tuple[bytes, ...] | None = None
+
+    def sharing_rule(self, founders: Iterable[bytes]) -> choices.ChangeSharing | None:
+        """Return the default for sharing with its providers, or None if the founders have not chosen one."""
+        if self.sharing is None:
+            return None
+        providers = set(founders) - set(self.authorities) if self.providers is None else set(self.providers)
+        return choices.ChangeSharing(self.sharing, sorted(providers))
 
     def roles(self, institution: bytes) -> list[identity.Role]:
         """Return an institution's roles in alphabetical order."""
@@ -58,11 +69,17 @@ class Terms:
 NO_TERMS: Final = Terms()
 
 
-def local_terms(institutions: Sequence[bytes], changes: Mapping[str, Any] = NO_CHANGES) -> Terms:
+def local_terms(
+    institutions: Sequence[bytes],
+    changes: Mapping[str, Any] = NO_CHANGES,
+    sharing: choices.Default | None = None,
+) -> Terms:
     """Return the terms for a local cluster, with the settings in `changes` applied.
 
     The last founder is an authority, the last two issue credentials (so that each has an independent issuer), and
-    emergency summaries are enabled. Raises Refused `founding.bad_terms`, `settings.bad_policy`.
+    emergency summaries are enabled. With `sharing`, every founder is a provider, even the authority.
+
+    Raises Refused `founding.bad_terms`, `settings.bad_policy`.
     """
     threshold_min = min(DEFAULTS.sensitive_threshold_min, len(institutions))
     local_defaults = {"emergency_summaries": True, "sensitive_threshold_min": threshold_min}
@@ -70,6 +87,8 @@ def local_terms(institutions: Sequence[bytes], changes: Mapping[str, Any] = NO_C
         issuers=tuple(institutions[-2:]),
         authorities=tuple(institutions[-1:]),
         settings=settings_from({**local_defaults, **changes}),
+        sharing=sharing,
+        providers=None if sharing is None else tuple(institutions),
     )
 
 
@@ -122,6 +141,14 @@ def roles_in(genesis: Genesis) -> dict[bytes, list[str]]:
             body = codec.decode(operation.body, identity.FoundInstitution, OPERATION_BODY_BYTES_MAX)
             roles_by_institution[identity_of(body.key)] = list(body.roles)
     return roles_by_institution
+
+
+def sharing_in(genesis: Genesis) -> choices.ChangeSharing | None:
+    """Return the default for sharing and the providers in a genesis, or None. Raises Refused `codec.*`."""
+    for operation in genesis.operations:
+        if operation.name == "sharing.found":
+            return codec.decode(operation.body, choices.ChangeSharing, OPERATION_BODY_BYTES_MAX)
+    return None
 
 
 def settings_in(genesis: Genesis) -> Settings:

@@ -33,6 +33,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.addresses import own_tls
 from consilium.config.simulated_clock import CLOCK_FILE, clock_environment, on_loopback, reach
+from consilium.contracts.people import choices
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis import terms
@@ -66,6 +67,7 @@ class LocalCluster:
         waits_for: Returns whether to wait for a node's health. Other nodes start first and only have to respond.
         places: The addresses and settings of each node, if they are not on loopback.
         decided: Network settings (`contracts.kernel.settings`), by name.
+        sharing: `opt-in` or `opt-out`, with every institution as a provider. None leaves it to a vote.
         names: The institutions' names.
         observers: The number of observers to create. `join_observer` starts them.
         prepare: Called to change the folders before any node starts.
@@ -84,6 +86,7 @@ class LocalCluster:
         waits_for: Callable[[NodeFolder], bool] = lambda node: True,
         places: Sequence[NodeEndpoints] | None = None,
         decided: Mapping[str, Any] = terms.NO_CHANGES,
+        sharing: choices.Default | None = None,
         names: Sequence[str] = (),
         observers: int = 0,
         observer_settings: Mapping[str, Mapping[str, Any]] | None = None,
@@ -106,6 +109,7 @@ class LocalCluster:
         custodian = {"repair": False, **(settings or {}).get("custodian", {})}
         self._settings = {**(settings or {}), "custodian": custodian}
         self._network_settings = decided
+        self._sharing = sharing
         self._names = names
         self._program = program
         self._waits_for = waits_for
@@ -144,6 +148,7 @@ class LocalCluster:
                 ports=self._reservation.ports,
                 places=self._endpoints,
                 decided=self._network_settings,
+                sharing=self._sharing,
                 begins_ms=self._begins_ms,
                 names=self._names,
             )

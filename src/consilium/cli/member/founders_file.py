@@ -38,6 +38,19 @@ class FoundersDocument(Table, frozen=True):
     preset: Annotated[presets.Preset, Meta(description="A set of defaults and checks.")] = ""
     issuers: Annotated[list[str], Meta(description="The founders that issue licences, by name or id.")] = []
     authorities: Annotated[list[str], Meta(description="The founders that issue legal mandates.")] = []
+    sharing: Annotated[
+        Literal["", "opt-in", "opt-out"],
+        Meta(
+            description="Whether providers share a patient's records only if she agrees, or unless she refuses."
+        ),
+    ] = ""
+    providers: Annotated[
+        list[str],
+        Meta(
+            description="The founders that treat patients. The default is every founder that is not under "
+            "`authorities`. Insurers must be left out, so write the list if one is a founder."
+        ),
+    ] = []
     chain_id: Annotated[
         str, Meta(pattern="^([0-9a-f]{64})?$", description="If given, any other genesis is refused.")
     ] = ""
@@ -62,11 +75,18 @@ class Founders:
 
     def terms(self) -> terms.Terms:
         """Return the founders' terms. This needs all cards."""
-        issuers, authorities = (
+        issuers, authorities, providers = (
             tuple(self._founder(key, name) for name in getattr(self.document, key))
-            for key in ("issuers", "authorities")
+            for key in ("issuers", "authorities", "providers")
         )
-        return terms.Terms(issuers, authorities, self.settings, self.versions)
+        return terms.Terms(
+            issuers,
+            authorities,
+            self.settings,
+            self.versions,
+            self.document.sharing or None,
+            providers or None,
+        )
 
     def genesis(self) -> Genesis:
         """Build the genesis. Raises Refused `founding.*` or `config.*`."""
@@ -105,9 +125,16 @@ def read_founders(path: Path) -> Founders:
     except Refused as refusal:
         raise Refused(refusal.code, f"{file.place('settings')}: {refusal.detail}") from None
     if document.preset and len(document.members) < presets.PILOT_FOUNDERS_MIN:
-        raise invalid(file, "members", "a pilot needs four founders, so that it survives the failure of one")
+        raise invalid(
+            file,
+            "members",
+            "a pilot needs four founders, so that it survives the failure of one. Two or three hospitals can start "
+            "without `preset`, but then an outage at any one stops the ledger (docs/reference/member-file.md)",
+        )
     if document.preset and len(set(document.issuers)) < presets.PILOT_ISSUERS_MIN:
         raise invalid(file, "issuers", "a pilot needs two issuers, because none can license its own staff")
+    if "providers" in file.document and not (document.sharing and document.providers):
+        raise invalid(file, "providers", 'name at least one founder, and set sharing = "opt-in" or "opt-out"')
     cards, missing_cards = read_cards(file, document.members)
     return Founders(
         file, document, _time_ms(file, document), settings, _versions(file, document), cards, missing_cards

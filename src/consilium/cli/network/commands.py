@@ -155,6 +155,8 @@ def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The 
     genesis = ceremony.read_genesis(genesis_file)
     roles = terms.roles_in(genesis)
     genesis_settings = terms.settings_in(genesis)
+    sharing_rule = terms.sharing_in(genesis)
+    providers = [provider.hex() for provider in sharing_rule.providers] if sharing_rule else []
     validators = [
         {
             "key": validator.key.hex(),
@@ -170,6 +172,7 @@ def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The 
         "validators": validators,
         "quorum": genesis.validator_set.quorum,
         "settings": {field: getattr(genesis_settings, field) for field in genesis_settings.__struct_fields__},
+        "sharing": {"default": sharing_rule.default, "providers": providers} if sharing_rule else None,
     }
     title = f"{genesis.network}, chain {genesis.chain_id.hex()}, from {when(genesis.time_ms)}"
     title += f"; quorum {genesis.validator_set.quorum} of {len(validators)}"
@@ -183,6 +186,12 @@ def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The 
     def show(console: Console) -> None:
         console.print(table(title, columns, rows))
         console.print(table("Settings", ("setting", "value"), setting_rows))
+        if sharing_rule is not None:
+            console.print(
+                table(
+                    f"Sharing: {sharing_rule.default}", ("provider",), [(provider,) for provider in providers]
+                )
+            )
 
     report.result(json_output, show)
 

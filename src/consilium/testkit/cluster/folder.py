@@ -41,6 +41,7 @@ from consilium.config.loader import Config, load_config, write_peers
 from consilium.config.sections.node import Peer
 from consilium.config.sections.values import host_and_port
 from consilium.config.simulated_clock import CLOCK_FILE, clock_environment, on_loopback, reach
+from consilium.contracts.people import choices
 from consilium.ledger.errors import DETAIL_CHARS_MAX, Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
 from consilium.ledger.validators import VALIDATORS_MAX
@@ -124,6 +125,7 @@ def create_cluster(
     ports: Sequence[int] | None = None,
     places: Sequence[NodeEndpoints] | None = None,
     decided: Mapping[str, Any] = terms.NO_CHANGES,
+    sharing: choices.Default | None = None,
     names: Sequence[str] = (),
     begins_ms: int | None = None,
     progress: Callable[[str], None] = lambda step: None,
@@ -140,6 +142,7 @@ def create_cluster(
         ports: Two reserved ports for each node, to use instead of assigned ones.
         places: The addresses and settings of each node. They replace `hosts`, `settings` and `ports`.
         decided: Network settings that differ from `terms.local_terms`, by name.
+        sharing: The default for sharing, with every institution as a provider. None leaves it to a vote.
         names: The institutions' names. The default is the name of each node's folder.
         begins_ms: The genesis time in Unix milliseconds, from which the cluster's clock runs. It requires loopback.
 
@@ -154,7 +157,7 @@ def create_cluster(
     try:
         with Reservation(0 if hosts or ports or places else 2 * nodes) as reservation:
             endpoints = places or _default_endpoints(nodes, hosts, ports or reservation.ports, settings or {})
-            _build(staging_folder, network, endpoints, decided, names, begins_ms, progress)
+            _build(staging_folder, network, endpoints, decided, sharing, names, begins_ms, progress)
         staging_folder.rename(folder)
     except BaseException:
         shutil.rmtree(staging_folder, ignore_errors=True)
@@ -351,6 +354,7 @@ def _build(
     network_name: str,
     endpoints: Sequence[NodeEndpoints],
     network_settings: Mapping[str, Any],
+    sharing: choices.Default | None,
     names: Sequence[str],
     begins_ms: int | None,
     progress: Callable[[str], None],
@@ -378,7 +382,7 @@ def _build(
         files.create_secret(path / PASSPHRASE_FILE, passphrase)
         progress(f"{path.name}: keys")
     network_terms = terms.local_terms(
-        [descriptor.institution for descriptor in descriptors], network_settings
+        [descriptor.institution for descriptor in descriptors], network_settings, sharing
     )
     genesis = founding.build_genesis(
         network_name, descriptors, wall_ms() if begins_ms is None else begins_ms, network_terms

@@ -26,6 +26,7 @@ from consilium.config.loader import Config
 from consilium.config.reload import ENDPOINT, ConfigReloader
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.switches import POWERS_VERSION_MIN
+from consilium.contracts.people import choices
 from consilium.contracts.registry import SHARED
 from consilium.gateway.app.endpoint_process import run_endpoint
 from consilium.gateway.app.sidecar import SidecarConfig
@@ -207,10 +208,19 @@ class Institution:
 
 
 class Network:
-    """Four institutions in a new folder. `on_error` receives a description of each unexpected failure."""
+    """Four institutions in a new folder. `on_error` receives a description of each unexpected failure.
+
+    `sharing` is the founders' default for sharing, which needs protocol version 10.
+    """
 
     def __init__(
-        self, folder: Path, rng: Random, on_error: Callable[[str], None], protocol: int, http: ClientSession
+        self,
+        folder: Path,
+        rng: Random,
+        on_error: Callable[[str], None],
+        protocol: int,
+        http: ClientSession,
+        sharing: choices.Default | None = None,
     ) -> None:
         self.folder = folder
         self.http = http
@@ -225,7 +235,7 @@ class Network:
         """Labels for the report, such as `after a restore`."""
         with patch.object(ceremony, "SHARED", range(protocol + 1)):
             nodes = create_cluster(
-                folder / "cluster", len(NAMES), settings=SETTINGS, ports=ports, names=NAMES
+                folder / "cluster", len(NAMES), settings=SETTINGS, ports=ports, names=NAMES, sharing=sharing
             )
         self.genesis = cluster_genesis(folder / "cluster")
         self.switch = Switch(len(NAMES) + 1, rng, on_error)

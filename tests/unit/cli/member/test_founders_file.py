@@ -2,13 +2,17 @@
 
 import pytest
 
+from consilium.appkit import plugins
 from consilium.cli.member.founders_file import read_founders
 from consilium.client.wallet import Wallet
 from consilium.contracts.network.rules import FoundRules
+from consilium.contracts.people import choices
 from consilium.contracts.registry import SHARED
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import execute_genesis
+from consilium.ledger.state import MemoryState
 from consilium.node.membership.genesis import ceremony, terms
 from tests.unit.cli.node.database_fixtures import run
 
@@ -91,3 +95,31 @@ def test_equivalent_files_and_the_command_give_one_chain_id(path):
 def test_bad_terms_are_refused(path, old, new, expected):
     with pytest.raises(Refused, match=expected):
         genesis_of(path, PILOT.replace(old, new))
+
+
+def test_sharing_adds_one_operation_whose_default_providers_are_not_authorities(path):
+    text = PILOT + 'authorities = ["D"]\n'
+    plain_genesis, genesis = genesis_of(path, text), genesis_of(path, text + 'sharing = "opt-in"\n')
+    ids = {card.name: card.institution for card in read_founders(path).cards}
+    assert (terms.sharing_in(plain_genesis), genesis.operations[:-1]) == (None, plain_genesis.operations)
+    state = MemoryState()
+    state.apply(execute_genesis(genesis, state, plugins.registry()).changes)
+    assert choices.RULE.get(state) == choices.ChangeSharing("opt-in", sorted(ids[name] for name in "ABC"))
+    genesis = genesis_of(path, text + 'sharing = "opt-out"\nproviders = ["D", "A"]\n')
+    assert terms.sharing_in(genesis) == choices.ChangeSharing("opt-out", sorted(ids[name] for name in "AD"))
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        ('sharing = "yes"', "sharing"),
+        ('providers = ["A"]', "set sharing"),
+        ('sharing = "opt-in"\nproviders = []', "at least one founder"),
+        ('sharing = "opt-in"\nproviders = ["E"]', "exactly one of the founders"),
+        ('sharing = "opt-in"\nauthorities = ["A", "B", "C", "D"]', "needs a provider"),
+        ('sharing = "opt-in"\n[applications]\nshared = 9', "protocol version 10"),
+    ],
+)
+def test_invalid_terms_for_sharing_are_refused(path, lines, expected):
+    with pytest.raises(Refused, match=expected):
+        genesis_of(path, PILOT + lines)

@@ -21,6 +21,7 @@ from consilium.config.editor import set_values
 from consilium.config.layout import CARD_FILE, CONFIG_FILE
 from consilium.config.loader import Peer, read_peers
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
+from consilium.contracts.people import choices
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -214,6 +215,12 @@ def compare_terms(run: Run, network_files: NetworkFiles) -> None:
         if founders.missing_cards:
             return
         terms = founders.terms()
+        if terms.sharing is not None:
+            rule = await session.state(choices.RULE)
+            # The members may have added providers since the founding, so only a missing one counts.
+            providers = set(terms.providers or ())
+            if rule is None or rule.default != terms.sharing or not providers <= set(rule.providers):
+                run.wait("vote", f"The members must vote for `consilium governance sharing {terms.sharing}`.")
         institutions = await session.states(IDENTITIES, [card.institution for card in founders.cards])
         for card, institution in zip(founders.cards, institutions, strict=True):
             if institution is None:
