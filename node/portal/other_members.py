@@ -55,6 +55,7 @@ PERMISSION_EVENTS: Final = (
     "death.reversed",
     "lost_keys.",
     "representation.",
+    "sharing.chosen",
 )
 """The prefixes of the kinds of event, other than consents, after which a guest or a relative reloads an open chart."""
 CHART_ENTRIES: Final = (

@@ -17,7 +17,14 @@ from consilium.ledger import codec
 from consilium.ledger.execution import Event
 from consilium.ledger.state import StateReader
 
-NON_URGENT: Final = ("access.notice", "mandate.issued", ANCHORED.name, COMPLETED.name, CORRECTED.name)
+NON_URGENT: Final = (
+    "access.notice",
+    "mandate.issued",
+    "sharing.chosen",
+    ANCHORED.name,
+    COMPLETED.name,
+    CORRECTED.name,
+)
 URGENT: Final = (
     "disclosure.opened",
     "emergency.declared",
@@ -57,7 +64,8 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
             event.kind == REQUESTED.name
             and codec.decode_trusted(event.data, ErasureAsked).outcome != "pending"
         )
-        if is_upload or is_final_erasure or now_ms - event.time_ms >= AGE_MS_MAX:
+        is_own_choice = event.kind == "sharing.chosen" and len(event.subjects) == 1
+        if is_upload or is_own_choice or is_final_erasure or now_ms - event.time_ms >= AGE_MS_MAX:
             continue
         people = [] if event.kind == ANCHORED.name else [patient]
         if representatives_of(patient) and _concerns_representatives(event, state):

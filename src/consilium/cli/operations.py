@@ -80,6 +80,8 @@ COMMANDS: Final[dict[str, str]] = {
     "rules.switch": "governance switch",
     "session.begin": "sessions begin",
     "session.end": "sessions end",
+    "sharing.choose": "sharing agree",
+    "sharing.propose": "governance sharing",
     "summary.place": "summaries place",
     "summary.report": "summaries report",
     "summary.set_key": "summaries key",

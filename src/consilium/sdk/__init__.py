@@ -55,6 +55,7 @@ from consilium.client.operations.consent import (
     mandates,
     preferences,
     representation,
+    sharing,
     summaries,
     treatment,
 )
@@ -189,6 +190,7 @@ __all__ = [
     "scope",
     "sensitive",
     "sessions",
+    "sharing",
     "shifts",
     "staff",
     "studies",
@@ -297,6 +299,8 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "teams.form": teams.form,
     "teams.join": teams.join,
     "teams.remove": teams.remove,
+    "sharing.choose": sharing.choose,
+    "sharing.propose": sharing.propose,
     "treatment.attest": treatment.attest,
     "treatment.end": treatment.end,
     "writing.confirm": writing.confirm,
@@ -319,6 +323,7 @@ NODES: Final[dict[str, str]] = {
     "readings.commit": "an author's node commits to its log of reads of the institution's own records",
     "managed.countersign": "a session adds it to each transaction of a managed wallet whose institution has opted in",
     "rules.equipped": "a validator's node reports which proposed contract versions it supports",
+    "sharing.copy": "a provider's gateway applies the choice that a patient made for another of her accounts",
 }
 """The operations that nodes or sessions submit automatically, which have no SDK function."""
 
@@ -326,6 +331,7 @@ FOUNDERS: Final[dict[str, str]] = {
     "identity.found": "in the genesis document only: `consilium network found`",
     "rules.found": "in the genesis document only; later by vote: `consilium governance switch`",
     "settings.found": "in the genesis document only; later by vote: `consilium governance propose --settings`",
+    "sharing.found": "in the genesis document only; later by vote: `consilium governance sharing`",
 }
 """The operations that appear only in the genesis document."""
 
@@ -393,6 +399,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "sensitive": "read the permitted sensitive records without showing which one is wanted",
     "sessions": "authorise session keys for staff",
     "staff": "look up practitioners' display names on behalf of a patient",
+    "sharing": "record a patient's choice about sharing with the providers who treat her, and vote on the default",
     "studies": "write large files and read them back as their author",
     "summaries": "place emergency summaries, and open them without a quorum",
     "teams": "manage an institution's teams",

@@ -15,6 +15,7 @@ _OPERATIONS_BY_CLASS = {
     """,
     "share": """
         consent.grant consent.revoke delegation.pass_on guest.dismiss guest.invite preferences.change preferences.set
+        sharing.choose sharing.copy
         summary.place summary.set_key summary.withdraw teams.join treatment.attest treatment.end
     """,
     "represent": """
@@ -44,7 +45,7 @@ _OPERATIONS_BY_CLASS = {
         managed.opt_in offline_key.apply offline_key.propose offline_key.register
         replication.propose research.propose rules.equipped rules.found rules.switch session.begin session.end
         operators.declare operators.propose operators.request operators.sign
-        settings.found teams.admit teams.form teams.remove
+        settings.found sharing.found sharing.propose teams.admit teams.form teams.remove
     """,
     "application-ledger": """
         accounts.bind accounts.collect accounts.draw accounts.grant accounts.hold accounts.open accounts.pledge

@@ -107,6 +107,16 @@ async function newOperators(values: FormValues): Promise<object> {
   return { institution: institutionOf(values), operators: [...keysOf(values).map((key) => ({ key })), ...acceptances] };
 }
 
+const otherProvidersOf = (values: FormValues): string[] => values.text("other-providers").toLowerCase().split(/\s+/).filter(Boolean);
+
+const sharingFields = ({ names, voters }: ProposalOptions): Field[] => [
+  { name: "default", type: "radios", label: t("console.field.default"), choices: ["opt-in", "opt-out"].map((value) => ({ value, label: t(`propose.sharing.${value}`) })) },
+  { name: "providers", type: "checkboxes", label: t("console.field.providers"), hint: t("propose.providersHint"), optional: true,
+    choices: voters.map((value) => ({ value, label: nameIn(names, value) })) },
+  { name: "other-providers", type: "textarea", label: t("propose.otherProviders"), hint: t("propose.otherProvidersHint"), optional: true,
+    validate: (values) => (otherProvidersOf(values).every((id) => /^[0-9a-f]{32}$/.test(id)) ? undefined : t("propose.badId")) },
+];
+
 const aboutInstitution: Kind = { fields: (options) => institutionFields(options), change: (values) => ({ institution: institutionOf(values) }) };
 
 /** The keys are the kinds of gateway/oversight/proposals.py. A test compares them with the ledger's contracts. */
@@ -120,6 +130,10 @@ const KINDS: Record<string, Kind> = {
     fields: () => [yesOrNo("switch", t("console.field.opt_out")),
       { name: "budget", type: "number", label: t("console.field.person_budget"), optional: true, integer: true, min: 1, max: 100_000_000 }],
     change: (values) => ({ opt_out: values.text("switch") === "true", person_budget: values.number("budget") || null }),
+  },
+  ChangeSharing: {
+    fields: sharingFields,
+    change: (values) => ({ default: values.text("default"), providers: [...values.list("providers"), ...otherProvidersOf(values)] }),
   },
   ChangeQuotas: {
     fields: () => ["member", "patient"].map((name) => ({ name, type: "number", label: t(`propose.quota.${name}`), min: 0 })),

@@ -149,7 +149,7 @@ class VotesPage extends WorkPage {
     if (kind === "direct") return subject === "writing.stop" ? t("votes.ban", { who: nameIn(names, value("institution")) }) : `${operationTitle(subject)}: ${value("name")}`;
     const institution = value("institution") || validators[value("key")];
     const who = value("name") || (institution ? nameIn(names, institution) : short(value("key")));
-    return has(`votes.kind.${subject}`) ? t(`votes.kind.${subject}`, { who, factor: value("factor") }) : subject;
+    return has(`votes.kind.${subject}`) ? t(`votes.kind.${subject}`, { who, factor: value("factor"), sharing: value("default") }) : subject;
   }
 
   #ownVote({ approvals, rejections }: Ballot): "approved" | "rejected" | "none" {

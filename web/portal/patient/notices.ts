@@ -4,7 +4,7 @@ import { upwards } from "../parts/purposes.js";
 
 export const KINDS = ["access.decided", "access.notice", "consent.granted", "death.attested", "death.reversed", "death.vetoed", "disclosure.opened",
   "emergency.declared", "emergency.reviewed", "emergency.review_overdue", "erasure.requested", "mandate.issued", "records.completed", "recovery.proposed",
-  "representation.appointed", "takeover.completed", "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
+  "representation.appointed", "sharing.chosen", "takeover.completed", "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
 
 const HOUR_MS = 3_600_000;
 const ACCESS = { href: "#/access", text: "access" };
@@ -18,7 +18,8 @@ export interface LedgerEvent {
   timeMs: number;
   /** Each kind of event has only some of these fields. */
   data: Record<"author" | "basis" | "bundle" | "key" | "outcome" | "purpose" | "reader" | "representative" | "sender", string> &
-    Record<"count" | "due_ms" | "not_after", number | bigint> & { institution: string | null; lines: DecisionLine[]; provisions: Provision[] };
+    Record<"count" | "due_ms" | "not_after", number | bigint> & { institution: string | null; lines: DecisionLine[]; provisions: Provision[] } &
+    Record<"copied" | "own", { decision: "agreed" | "refused" } | null>;
 }
 
 export interface Delivery {
@@ -144,6 +145,10 @@ function otherNotice({ kind, subjects, data, timeMs }: LedgerEvent, patient: str
       return { key: subjects[1] === patient ? "supplied" : "written", link: RECORDS, deliveries: [{ bundle: data.bundle, count: Number(data.count), timeMs }] };
     case "representation.appointed":
       return subjects[0] === patient ? { key: "speaks", who: data.representative, values: lastDay } : { key: "speaksFor", who: subjects[0], values: lastDay };
+    case "sharing.chosen": {
+      const choice = data.copied ?? data.own;
+      return subjects[1] ? { key: `choice.${choice?.decision ?? "removed"}`, who: subjects[1], link: SHARING } : null;
+    }
     case "treatment.attested": return { key: "treats", values: lastDay, link: SHARING };
     default: return null;
   }

@@ -16,7 +16,7 @@ export interface WalletHome {
 }
 
 const ACCESS_EVENTS = ["consent.granted", "consent.revoked", "representation.appointed", "representation.dismissed",
-  "death.attested", "death.vetoed", "death.reversed", "lost_keys.suspended", "lost_keys.reviewed"];
+  "death.attested", "death.vetoed", "death.reversed", "lost_keys.suspended", "lost_keys.reviewed", "sharing.chosen"];
 /** A record is readable only once its delivery is complete, so its own anchor is no reason to update. */
 const EVENTS = [...KINDS.filter((kind) => kind !== "records.anchored"), ...ACCESS_EVENTS];
 const RECONNECT_MS = 3_000;

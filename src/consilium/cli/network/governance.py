@@ -22,6 +22,7 @@ from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.cli.network import removal, upgrades
 from consilium.cli.network.sentences import describe_change
 from consilium.cli.records import writing
+from consilium.client.operations.consent import sharing
 from consilium.client.operations.network import governance
 from consilium.client.operations.network.contradictions import Contradiction, contradictions
 from consilium.client.operations.network.governance import ProposalLine
@@ -343,6 +344,57 @@ async def research(
         raise Refused("cli.bad_value", "give --opt-out, --no-opt-out or --person-budget")
     return _tally_answer(
         *await governance.propose_research(session, opt_out=opt_out, person_budget=person_budget)
+    )
+
+
+class SharingDefault(StrEnum):
+    """What applies to a patient who has not been asked about sharing."""
+
+    OPT_IN = "opt-in"
+    OPT_OUT = "opt-out"
+
+
+@app.command(
+    "sharing",
+    epilog=example(
+        "consilium governance sharing opt-in --provider node-0 --provider node-1 --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def propose_sharing(
+    session: Session,
+    default: Annotated[
+        SharingDefault,
+        argument(
+            "DEFAULT",
+            "With opt-in, sharing needs the patient's agreement. With opt-out, it lasts until she refuses.",
+        ),
+    ],
+    providers: Annotated[
+        list[bytes] | None,
+        option(
+            "--provider NAME",
+            "A member that treats patients, by name or id. Leave out insurers and authorities. Repeatable.",
+            parser=identity_id,
+            show_default="the current providers",
+        ),
+    ] = None,
+) -> Answer:
+    """Propose the default for sharing and the list of providers, which counts as the institution's approval.
+
+    The list replaces the current one, so name every provider. The first vote needs it. This needs protocol version 10.
+    """
+    if not providers:
+        current_rule = await sharing.rule(session)
+        if current_rule is None:
+            raise Refused(
+                "cli.bad_value", "the members have listed no providers yet, so name each with --provider"
+            )
+        providers = current_rule.providers
+    return _tally_answer(
+        *await sharing.propose(
+            session, "opt-in" if default is SharingDefault.OPT_IN else "opt-out", providers
+        )
     )
 
 

@@ -180,6 +180,10 @@ def describe_change(change: ballot.Votable, current_settings: settings.Settings 
         case ballot.ChangeResearch(opt_out, budget):
             condition = "unless the patient objects" if opt_out else "only with consent"
             return f"allow research {condition}, with a privacy budget of {budget} micro-rho for each person"
+        case ballot.ChangeSharing(default, providers):
+            condition = "unless the patient refuses" if default == "opt-out" else "only if the patient agrees"
+            provider_ids = ", ".join(provider.hex() for provider in providers) or "none"
+            return f"share general records {condition} ({default}), among these providers: {provider_ids}"
         case ballot.GrantAllowance(institution, size_bytes):
             return f"let {institution.hex()} add {size_bytes / MIB:,.0f} MiB of state beyond its quota within 90 days"
         case ballot.ChangeReplication(factor):

@@ -13,6 +13,7 @@ from consilium.appkit.routes import Request, RouteError
 from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import Committed
 from consilium.client.session import ApprovalNeeded, Keep, Session
+from consilium.contracts.access.sharing import ProposeSharing
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.network import adoption, ballot, documents, quotas, research, rules
@@ -25,7 +26,7 @@ from consilium.contracts.network.renewal import ProposeKeyChange
 from consilium.contracts.network.replication import ProposeReplication
 from consilium.contracts.network.research import ProposeResearch
 from consilium.contracts.network.withdrawal import WithdrawProposal
-from consilium.contracts.people import identity
+from consilium.contracts.people import choices, identity
 from consilium.contracts.registry import operation
 from consilium.contracts.writing import writing
 from consilium.gateway.oversight import direct_votes
@@ -86,6 +87,13 @@ class ChangeResearch(_Change, frozen=True):
 
     opt_out: bool
     person_budget: Annotated[int, msgspec.Meta(ge=1, le=ballot.PERSON_BUDGET_MAX)] | None = None
+
+
+class ChangeSharing(_Change, frozen=True):
+    """Set the default for patients who have not been asked about sharing, and replace the list of providers."""
+
+    default: choices.Default
+    providers: Annotated[list[Id], msgspec.Meta(min_length=1, max_length=choices.PROVIDERS_MAX)]
 
 
 class ChangeSettings(_Change, frozen=True):
@@ -233,6 +241,7 @@ ProposedChange = (
     | ChangeReplication
     | ChangeResearch
     | ChangeSettings
+    | ChangeSharing
 )
 Change = ProposedChange | SwitchRules | Adopt
 DirectVote = StopWriting | ApplicationVote
@@ -350,6 +359,8 @@ async def _operation(session: Session, proposal_id: bytes, requested: Change) ->
             return operation("replication.propose", ProposeReplication(proposal_id, change))
         case ballot.ChangeResearch():
             return operation("research.propose", ProposeResearch(proposal_id, change))
+        case ballot.ChangeSharing():
+            return operation("sharing.propose", ProposeSharing(proposal_id, change))
         case ballot.RenewKeys() | ballot.ReplaceValidator() | ballot.RestoreKeys():
             return operation("keys.propose", ProposeKeyChange(proposal_id, change))
         case ballot.ReplaceOfflineKey():
@@ -379,6 +390,10 @@ async def _ledger_change(session: Session, requested: ProposedChange) -> ballot.
             current_rules = await session.state(ballot.RESEARCH) or research.DEFAULTS
             return ballot.ChangeResearch(
                 requested.opt_out, requested.person_budget or current_rules.person_budget
+            )
+        case ChangeSharing():
+            return ballot.ChangeSharing(
+                requested.default, sorted(set(map(bytes.fromhex, requested.providers)))
             )
         case ChangeSettings():
             current_settings = await CertifiedState(session.rpc).judge(settings.current)

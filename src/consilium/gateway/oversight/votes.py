@@ -23,6 +23,7 @@ from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.key_uses import VOTING
 from consilium.contracts.network import adoption, ballot, documents, quotas, replication, research, rules
 from consilium.contracts.network.governance import next_validators, votes_needed
+from consilium.contracts.people import choices
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.oversight.approvals import AWAITING_OPERATORS, require_voting_key, two_person_rule
@@ -303,6 +304,8 @@ def _replaced_fields(change: ballot.Votable, state: StateReader, now_ms: int) ->
             current_fields, proposed_fields = fields_of(quotas.current(state)), fields_of(change.quotas)
         case ballot.ChangeResearch():
             current_fields, proposed_fields = fields_of(research.current(state)), fields_of(change)
+        case ballot.ChangeSharing() if sharing_rule := choices.RULE.get(state):
+            current_fields, proposed_fields = fields_of(sharing_rule), fields_of(change)
         case ballot.ChangeReplication():
             factor = ballot.ChangeReplication(replication.factor(state, now_ms))
             current_fields, proposed_fields = fields_of(factor), fields_of(change)

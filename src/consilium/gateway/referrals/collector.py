@@ -17,7 +17,7 @@ from consilium.client.rpc import EventAt
 from consilium.client.rpc.patient_requests import NOTICE_RECORDS_MAX
 from consilium.client.session import Session
 from consilium.contracts.access import consent, death, delegation, lost_keys, treatment
-from consilium.contracts.people import identity
+from consilium.contracts.people import choices, identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
 from consilium.database import DatabaseTransaction, member_notices, referrals
@@ -62,6 +62,7 @@ _ACCESS_KINDS: Final = (
     consent.REVOKED.name,  # A block is a consent that denies.
     delegation.PASSED_ON.name,
     treatment.ATTESTED.name,
+    choices.CHOSEN.name,
     lost_keys.REVIEWED.name,
     death.VETOED.name,
     death.REVERSED.name,

@@ -43,6 +43,7 @@ SAMPLES = {
     "ChangeResearch": {"opt_out": True, "person_budget": 7},
     "ChangeRoles": {"institution": ID, "roles": ["issuer", "author"]},
     "ChangeSettings": {"settings": {"review_ms": 3_600_000}},
+    "ChangeSharing": {"default": "opt-in", "providers": ["07" * 16, ID]},
     "GrantAllowance": {"institution": ID, "bytes": 1},
     "ReinstateInstitution": {"institution": ID},
     "RemoveValidator": {"key": KEY},

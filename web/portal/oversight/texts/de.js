@@ -94,6 +94,8 @@ export default {
   "proofs.act.preferences.set": "{who} hat über Notfälle und die Regeln des Netzwerks entschieden.",
   "proofs.act.records.anchor": "{who} hat etwas eingetragen.",
   "proofs.act.records.anchor_segment": "{who} hat etwas eingetragen.",
+  "proofs.act.sharing.choose": "{who} hat eine Entscheidung über den Datenaustausch eingetragen.",
+  "proofs.act.sharing.copy": "{who} hat die Entscheidung über den Datenaustausch aus einem verknüpften Konto aktualisiert.",
   "proofs.provision.permit": "{who}: darf lesen, {why}, {until}.",
   "proofs.provision.deny": "{who}: darf nicht lesen, {why}, {until}.",
 

@@ -94,6 +94,8 @@ export default {
   "proofs.act.preferences.set": "{who} decided about emergencies and the network's policy.",
   "proofs.act.records.anchor": "{who} recorded something.",
   "proofs.act.records.anchor_segment": "{who} recorded something.",
+  "proofs.act.sharing.choose": "{who} recorded a choice about sharing.",
+  "proofs.act.sharing.copy": "{who} updated the choice about sharing from a linked account.",
   "proofs.provision.permit": "{who} may read, {why}, {until}.",
   "proofs.provision.deny": "{who} may not read, {why}, {until}.",
 

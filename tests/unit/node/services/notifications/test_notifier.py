@@ -44,6 +44,7 @@ from tests.support.servers.notification_servers import (
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.contracts.golden_lost_key_cases import replacing
+from tests.unit.contracts.golden_sharing_cases import agreeing
 from tests.unit.contracts.golden_writing_cases import contributing
 from tests.unit.contracts.people.representation_fixtures import activate
 from tests.unit.contracts.records.records_fixtures import _SHARED
@@ -204,6 +205,13 @@ def test_a_representative_does_not_learn_of_a_sensitive_record():
             world.ok(NORTH, *bodies)
             news = [one for one in world.events if one.kind in events.urgency_by_kind()]
             assert events.recipients(news, world.state, world.time_ms).keys() == told
+
+
+def test_a_patient_is_told_of_a_choice_about_sharing_unless_she_signed_it():
+    world = _SHARED.copy()
+    for sender, expected in ((NORTH, {PETRA.id: False}), (PETRA, {})):
+        world.ok(sender, agreeing(sender.name))
+        assert events.recipients(world.events, world.state, world.time_ms) == expected
 
 
 def test_a_pending_erasure_notifies_everybody_who_can_contest_it_but_no_blocked_guardian():
