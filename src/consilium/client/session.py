@@ -13,6 +13,8 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from nacl.utils import random
 
+from consilium.client import managed_limits
+from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, RpcClient
 from consilium.client.wallet import HeldWallet, Wallet
 from consilium.client.wallet.key_choice import (
@@ -28,7 +30,7 @@ from consilium.contracts.kernel.operation import (
     ID_BYTES,
     Slot,
 )
-from consilium.contracts.network import operators
+from consilium.contracts.network import operators, rules
 from consilium.contracts.people import identity as identities
 from consilium.contracts.people.online_keys import KEY_SETS
 from consilium.contracts.people.protection import OPT_INS
@@ -237,6 +239,7 @@ class Session:
         return await self._submit(operations, certified, keep)
 
     async def _submit(self, operations: Sequence[Operation], certified: bool, keep: Keep | None) -> Committed:
+        await self._check_managed_limits(operations)
         nonce, valid_until = random(ID_BYTES), await self._valid_until()
         signed_transaction = sign_transaction(
             transaction_key(self.wallet, operations),
@@ -428,6 +431,18 @@ class Session:
         if identity_state is None:
             raise Refused("identity.unknown", identity.hex())
         return identity_state
+
+    async def _check_managed_limits(self, operations: Sequence[Operation]) -> None:
+        """Check a managed wallet's limits. Raises Refused `consent.reader_needed` or `sharing.not_allowed`."""
+        violation = (
+            managed_limits.find_violation(operations) if isinstance(self.wallet, ManagedWallet) else None
+        )
+        if violation is None:
+            return
+        time_ms = await self.tip_ms()
+        version = await CertifiedState(self.rpc).judge(lambda state: rules.shared_version(state, time_ms))
+        if version >= rules.SHARING_VERSION_MIN:
+            raise violation
 
     async def _countersigned(
         self, operations: Sequence[Operation], nonce: bytes, valid_until: int

@@ -45,13 +45,18 @@ def doctor(
     It does not apply any fix itself. Exit status 0 means no problems, 1 means that problems were found, and 2 means
     that the folder is not a node's.
     """
-    from consilium.cli.doctor import confidentiality, pilot, stored_values
+    from consilium.cli.doctor import confidentiality, pilot, sharing, stored_values
     from consilium.cli.doctor.examination import examine
     from consilium.cli.doctor.examined import ExaminedNode
 
     node = ExaminedNode(folder, is_pilot=is_pilot)
     findings = examine(node)
-    warnings = [*confidentiality.warnings(node), *pilot.warnings(node), *stored_values.warnings(node)]
+    warnings = [
+        *confidentiality.warnings(node),
+        *pilot.warnings(node),
+        *stored_values.warnings(node),
+        *sharing.warnings(node),
+    ]
     finding_values = [finding.value for finding in findings]
     json_output = {
         "folder": str(folder),
