@@ -16,6 +16,7 @@ from consilium.database import (
     recorded_deaths,
     referrals,
 )
+from consilium.database.exchange import registrations, schema as exchange_schema
 from consilium.gateway.writes.store import WriteStore
 from consilium.ingest import identity_erasure, review_erasure
 from consilium.node.app.retention_expiry import retention_ends
@@ -58,10 +59,10 @@ def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
     if database.wallet is not None:
         review_erasure.erase_copies(database, database.wallet.root, patient, is_erased)
     stores = (care_relationships, following, imaging, inbox, recorded_deaths, referrals)
-    for store in stores:
+    for store in (*stores, exchange_schema):
         database.prepare(store.SCHEMA)
     with database.write() as transaction:
-        for store in stores:
+        for store in (*stores, registrations):
             store.erase_copies(transaction, patient, is_erased)
     for application, hooks in plugins.privacy_hooks().items():
         if hooks.erase_copies is not None:

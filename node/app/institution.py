@@ -41,6 +41,7 @@ from consilium.node.peers.port import Peers
 from consilium.node.services.claimed_accounts import ClaimedAccounts
 from consilium.node.services.notifications.service import NotificationService
 from consilium.node.services.patient_data.service import PatientDataService
+from consilium.node.services.patient_index.exchange_service import ExchangeService
 from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
 from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.node.services.patient_requests import PatientRequests
@@ -104,6 +105,12 @@ class Institution:
             state=lambda: store.state,
             clock=resources.clock,
             questions_per_day=config.patients.questions_per_day,
+        )
+        self.exchange = ExchangeService(
+            self.patients,
+            config.data_dir / PATIENTS_FOLDER,
+            lambda: [validator.institution for validator in executor.context.validators.validators],
+            store.state_rows,
         )
         self._retention = (
             None
@@ -279,6 +286,7 @@ class Institution:
                 self._retention.job(self.database, self._clock),
                 ClaimedAccounts(self._chain, self.database, self._clock).job(),
                 RowExpiry(self.database, self._clock).job(),
+                self.exchange.job(),
                 self._earlier_erasures(self.database).job(),
             ]
         return jobs

@@ -190,6 +190,7 @@ def _build_service(
         accountant=Accountant(store.chain_id, store, resources.clock),
         desk=institution.oversight,
         patients=institution.patients,
+        exchange=institution.exchange,
         letters=institution.letters,
         calls=services.calls,
         carrying=relay,

@@ -59,6 +59,7 @@ SELF_AUTHENTICATED: Final = (
     *("custodian.deposit", "custodian.conditions", "custodian.release", "custodian.piece"),
     *("accounting.list", "readings.lines", "patients.data", "staff.names", "letters.leave", "letters.fetch"),
     *(
+        "discovery.call",
         "patients.call",
         "patients.deposit",
         "patients.deposited",

@@ -25,7 +25,7 @@ from consilium.client.rpc.values import Cursor
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.emergency.api import EmergencyService
 from consilium.node.services.patient_data.service import Signed
-from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.patient_index.api import PatientDiscovery, SignedLookup
 from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
 from consilium.node.services.relay.api import RelayApi
@@ -111,6 +111,10 @@ class NodeApi(Protocol):
 
         Raises Refused `readings.not_yours`, and the errors of `LocalReadService.page`.
         """
+        ...
+
+    async def discovery_call(self, question: SignedLookup, body: bytes) -> bytes:
+        """Answer another provider's request. Raises Refused as `ExchangeService.call`."""
         ...
 
     async def log_disclosure(self, disclosure: Disclosure, patients: list[bytes], signed: Signed) -> int:

@@ -45,6 +45,7 @@ ALLOWED_METHODS: Final = frozenset(
         "custodian.piece",
         "custodian.release",
         "disclosures.log",
+        "discovery.call",
         *enrolment_tags.METHODS,
         *patient_requests.FORWARDED,
         "events.list",

@@ -21,7 +21,7 @@ _METHODS_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.SUBMIT: ("acts.carry", "transaction.commit", "transaction.submit"),
     OperationClass.READ: ("custodian.piece", "custodian.release", "readings.open", "readings.page"),
     OperationClass.AUDIT: ("accounting.list",),
-    OperationClass.LOOKUP: ("patients.look", "patients.part", "patients.take", "tags.find"),
+    OperationClass.LOOKUP: ("discovery.call", "patients.look", "patients.part", "patients.take", "tags.find"),
     OperationClass.EMERGENCY: ("summary.open",),
     OperationClass.CUSTODY: (
         *("custodian.conditions", "custodian.deposit", "institutions.ask", "summary.deposit", "tags.store"),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -25,6 +25,13 @@ class PartParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     question: values.QuestionValue
     key: Hex32
     point: Hex32
+
+
+class CallParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `discovery.call`. `body` is one of the requests of `client.discovery.messages`."""
+
+    question: values.QuestionValue
+    body: Annotated[bytes, msgspec.Meta(max_length=values.CALL_BYTES_MAX)]
 
 
 class LookParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -137,7 +144,17 @@ async def take_card(context: Context, params: TakeParams) -> Any:
     )
 
 
+async def call(context: Context, params: CallParams) -> Any:
+    return values.CallResult(await context.api.discovery_call(signed_lookup(params.question), params.body))
+
+
 ROWS: Final = (
+    Method(
+        values.DISCOVERY_CALL,
+        "Answer another provider's request for tags, a search, a link or a witness.",
+        CallParams,
+        call,
+    ),
     Method("patients.key", "Return the deal files that define the lookup tag key.", Empty, key),
     Method("patients.install", "Install a lookup tag key.", InstallParams, install_key, privileged=True),
     Method(

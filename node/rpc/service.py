@@ -42,7 +42,8 @@ from consilium.node.rpc.streams import part_of
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.services.gateway_registrations import list_clients, list_staff
 from consilium.node.services.patient_data.service import PatientDataService, Signed
-from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.patient_index.api import PatientDiscovery, SignedLookup
+from consilium.node.services.patient_index.exchange_service import ExchangeService
 from consilium.node.services.patient_requests import PatientRequests
 from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
@@ -96,6 +97,7 @@ class Service:
         own_records: LocalReadService | None = None,
         patient_data: PatientDataService | None = None,
         patient_requests: PatientRequests | None = None,
+        exchange: ExchangeService | None = None,
         staff: StaffDirectory | None = None,
         database: LazyDatabase | None = None,
         employer: Employer | None = None,
@@ -114,6 +116,7 @@ class Service:
         self._accountant = accountant
         self._desk = desk
         self._patients = patients
+        self._exchange = exchange
         self._letters = letters
         self._calls = calls
         self._carrying = carrying
@@ -193,6 +196,12 @@ class Service:
         return read_service.institution, await asyncio.to_thread(
             read_service.lines, patient, key, request_ms, signature, after
         )
+
+    async def discovery_call(self, question: SignedLookup, body: bytes) -> bytes:
+        """See `NodeApi.discovery_call`."""
+        if self._exchange is None:
+            raise Refused("patients.disabled")
+        return await self._exchange.call(question, body)
 
     async def log_disclosure(self, disclosure: Disclosure, patients: list[bytes], signed: Signed) -> int:
         """See `NodeApi.log_disclosure`."""

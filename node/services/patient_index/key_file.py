@@ -18,19 +18,21 @@ from consilium.node.stores.encryption import EncryptedFiles
 PATIENTS_FOLDER: Final = "patients"
 """The name of the key file's folder, inside the node's data folder."""
 KEY_FILE: Final = "key"
+OWN_DEAL_FILE: Final = "own-deal"
+"""The node's contribution to a key that the providers are still generating."""
 LEGACY_INDEX_FILE: Final = "directory.sqlite"
 KEY_FILE_BYTES_MAX: Final = CUSTODIANS_MAX * (DEAL_BYTES_MAX + 8)
 
 
-def write_deals(folder: Path, deals: Sequence[Deal], wallet: Wallet) -> None:
+def write_deals(folder: Path, deals: Sequence[Deal], wallet: Wallet, name: str = KEY_FILE) -> None:
     """Durably replace the stored deals."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    EncryptedFiles(wallet).write(folder / KEY_FILE, codec.encode(list(deals)))
+    EncryptedFiles(wallet).write(folder / name, codec.encode(list(deals)))
 
 
-def read_deals(folder: Path, wallet: Wallet) -> tuple[Deal, ...]:
+def read_deals(folder: Path, wallet: Wallet, name: str = KEY_FILE) -> tuple[Deal, ...]:
     """Return the stored deals, or none if there is no file. Raises Refused `config.*`, `codec.*`."""
-    path = folder / KEY_FILE
+    path = folder / name
     if not path.exists():
         return ()
     return tuple(

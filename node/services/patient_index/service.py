@@ -78,7 +78,7 @@ class PatientIndexService:
         self._chain_id = chain_id
         self._state = state
         self._clock = clock
-        self._requests = Requests(
+        self.requests = Requests(
             wallet=wallet,
             database=database,
             chain_id=chain_id,
@@ -86,7 +86,7 @@ class PatientIndexService:
             clock=clock,
             questions_per_day=questions_per_day,
         )
-        self.tags = EnrolmentTagService(self._requests)
+        self.tags = EnrolmentTagService(self.requests)
         self._lock = threading.Lock()
         self._installed: _InstalledKey | None = None
         self._cards: dict[bytes, _StoredCard] = {}
@@ -99,7 +99,7 @@ class PatientIndexService:
     async def install_key(self, deals: Sequence[bytes], replace: bool) -> None:
         """See `PatientDiscovery`."""
         decoded_deals = [codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in deals]
-        await asyncio.to_thread(self._install, decoded_deals, replace)
+        await asyncio.to_thread(self.install, decoded_deals, replace)
 
     async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         """See `PatientDiscovery`."""
@@ -115,24 +115,24 @@ class PatientIndexService:
 
     async def forget(self, patient: bytes) -> int:
         """See `PatientDiscovery`."""
-        self._requests.require_wallet()
+        self.requests.require_wallet()
         return await asyncio.to_thread(self._with_directory, lambda index: index.forget(patient))
 
     async def seen(self, question: SignedLookup) -> tuple[int, list[LookupLogEntry]]:
         """See `PatientDiscovery`."""
-        self._requests.from_identity(question, "patients.seen", b"")
+        self.requests.from_identity(question, "patients.seen", b"")
         return await asyncio.to_thread(self._read_lookup_log, question.requester)
 
     async def withdraw(self, question: SignedLookup) -> int:
         """See `PatientDiscovery`."""
-        self._requests.from_identity(question, "patients.withdraw", b"")
+        self.requests.from_identity(question, "patients.withdraw", b"")
         return await asyncio.to_thread(self._with_directory, lambda index: index.forget(question.requester))
 
     async def leave_card(self, key_hash: bytes, card: str) -> None:
         """Store a patient's signed card for the holder of its one-time key, as `PatientDiscovery` describes. This node
         stores at most one card per patient.
         """
-        self._requests.require_wallet()
+        self.requests.require_wallet()
         parsed_card, state, now_ms = read_card(card), self._state(), self._clock()
         account = identity.require(state, parsed_card.patient)
         # Only the card's reader can tell whom it was made for. Any other holder learns only the id.
@@ -142,7 +142,7 @@ class PatientIndexService:
         ):
             raise Refused("patients.bad_card", "the card has expired, or is valid for too long")
         if managed.is_protected(state, parsed_card.patient) or not any(
-            parsed_card.is_signed_by(key, self._chain_id, self._requests.require_wallet().identity)
+            parsed_card.is_signed_by(key, self._chain_id, self.requests.require_wallet().identity)
             for key in account.keys
         ):
             raise Refused("patients.bad_card", "no key of this patient signed it for this institution")
@@ -164,7 +164,7 @@ class PatientIndexService:
         """Return a stored patient card once, as `PatientDiscovery` describes. Repeating the same request returns the
         same card, in case a response was lost.
         """
-        digest, _ = await asyncio.to_thread(self._requests.from_member, question, "patients.take", key_hash)
+        digest, _ = await asyncio.to_thread(self.requests.from_member, question, "patients.take", key_hash)
         stored_card = self._cards.get(key_hash)
         if (
             stored_card is None
@@ -200,10 +200,21 @@ class PatientIndexService:
     def _with_directory(self, work: Callable[[Directory], _T]) -> _T:
         from consilium.node.services.patient_index.directory import Directory
 
-        return self._requests.with_database(lambda database: work(Directory(database)))
+        return self.requests.with_database(lambda database: work(Directory(database)))
 
-    def _install(self, deals: Sequence[Deal], replace: bool) -> None:
-        wallet, state, now_ms = self._requests.require_wallet(), self._state(), self._clock()
+    def installed_deals(self) -> tuple[Deal, ...]:
+        """Return the contributions that define the tag key, or none if there is no key. This blocks."""
+        installed_key = self._read_key()
+        return () if installed_key is None else installed_key.deals
+
+    def evaluate(self, key_digest: bytes, blinded_points: Sequence[bytes]) -> list[Partial]:
+        """Return this institution's partial evaluations. The caller must limit the requests. This blocks."""
+        share, key = self._share_of(key_digest)
+        return [tagging.make_part(share, key, point) for point in blinded_points]
+
+    def install(self, deals: Sequence[Deal], replace: bool) -> None:
+        """Verify and store a tag key, as `install_key` does. This blocks."""
+        wallet, state, now_ms = self.requests.require_wallet(), self._state(), self._clock()
         with self._lock:
             key = combine(
                 deals, lambda signer, key: identity.key_standing(state, signer, key, now_ms) is None
@@ -240,7 +251,7 @@ class PatientIndexService:
             self._installed = _InstalledKey(deals, key, share)
         return self._installed
 
-    def _evaluate_partial(self, request: SignedLookup, key_digest: bytes, blinded_point: bytes) -> Partial:
+    def _share_of(self, key_digest: bytes) -> tuple[Share, TagKey]:
         installed_key = self._read_key()
         if installed_key is None or installed_key.share is None:
             raise Refused("patients.no_share")
@@ -248,11 +259,15 @@ class PatientIndexService:
             raise Refused(
                 "patients.other_key", f"this node's tag key is {installed_key.key.digest().hex()[:16]}…"
             )
-        self._requests.from_member(request, "patients.part", key_digest + blinded_point)
-        return tagging.make_part(installed_key.share, installed_key.key, blinded_point)
+        return installed_key.share, installed_key.key
+
+    def _evaluate_partial(self, request: SignedLookup, key_digest: bytes, blinded_point: bytes) -> Partial:
+        share, key = self._share_of(key_digest)
+        self.requests.from_member(request, "patients.part", key_digest + blinded_point)
+        return tagging.make_part(share, key, blinded_point)
 
     def _look_up(self, request: SignedLookup, locator: bytes) -> bytes | None:
-        digest, _ = self._requests.from_member(request, "patients.look", locator)
+        digest, _ = self.requests.from_member(request, "patients.look", locator)
         index_match = self._with_directory(lambda index: index.look(digest, locator))
         if index_match is None or identity.standing(self._state(), index_match[0]) is not None:
             return None
@@ -261,7 +276,7 @@ class PatientIndexService:
     def _register(
         self, patient: bytes, locator: bytes, encrypted_patient_id: bytes, agreement: Agreed
     ) -> None:
-        wallet, state = self._requests.require_wallet(), self._state()
+        wallet, state = self.requests.require_wallet(), self._state()
         account = identity.require(state, patient)
         if account.kind != identity.PATIENT or account.sponsor != wallet.identity:
             raise Refused("patients.not_enrolled_here", patient.hex())

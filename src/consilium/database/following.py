@@ -21,7 +21,9 @@ Reason = Literal["care-plan", "family-doctor", "order", "referral", "received-or
 REGISTRATION: Final = "registered family doctor"
 """The name of the follower that a clinician's own registration creates."""
 
-SCHEMA: Final = StoreSchema("following", after=("consilium.database.care_plans",))
+SCHEMA: Final = StoreSchema(
+    "following", after=("consilium.database.care_plans", "consilium.database.exchange.schema")
+)
 FOLLOWERS: Final = SCHEMA.table(
     "followers",
     sa.Column("key", sa.LargeBinary, primary_key=True),

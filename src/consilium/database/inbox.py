@@ -34,6 +34,8 @@ Kind = Literal[
     "medication-pause",
     "medication-resume",
     "medication-change",
+    "wrong-link",
+    "sharing-ended",
 ]
 State = Literal["waiting", "open", "done"]
 Change = Literal["", "corrected", "withdrawn", "outdated", "erased"]

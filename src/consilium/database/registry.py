@@ -51,6 +51,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.recorded_deaths",
     "consilium.database.staff_merges",
     "consilium.database.account_links",
+    "consilium.database.exchange.schema",
     # The node
     "consilium.node.services.patient_index.directory",
     "consilium.node.services.patient_index.tag_table",

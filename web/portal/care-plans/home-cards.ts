@@ -17,7 +17,7 @@ const LINK_PREFIX_BYTES = 100;
 
 /** A linked account's records are not in this chart (client/linking/document.py). */
 const isAccountLink = ({ isFhir, original }: SourceRecord): boolean =>
-  !isFhir && new TextDecoder().decode(original?.subarray(0, LINK_PREFIX_BYTES)).includes("consilium-account-link");
+  !isFhir && /consilium-(account|provider)-link/.test(new TextDecoder().decode(original?.subarray(0, LINK_PREFIX_BYTES)));
 
 /** Returns a time with the browser's offset, so that its text begins with the local day. */
 function localTime(time: Date): string {

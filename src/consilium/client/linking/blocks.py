@@ -74,7 +74,7 @@ def blocked_extent(
 
     extent = Extent.NONE
     for account, link in graph.other_accounts(patient).items():
-        if link is None:
+        if link is None or link.is_by_providers:
             extent = max(extent, extent_in(account))
         # Linking has copied the older denials, with the exceptions that `denials` describes.
         elif any(

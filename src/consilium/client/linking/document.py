@@ -7,6 +7,10 @@ if both wallets are managed, two institutions must sign.
 
 The link is valid while both records are visible and neither account has requested its erasure. Withdrawing one half
 ends the link, even if a legal hold retains the record.
+
+In a *provider link*, which discovery makes, the institution that holds each account signs its half, so it needs no
+patient's wallet. It also ends if the ledger has a record with a half's id `end`. Its format has another name, so that
+earlier releases ignore it.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.derived_ids import own_id
 from consilium.contracts.erasure import erasure_types
-from consilium.contracts.people import identity
+from consilium.contracts.people import choices, identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify
@@ -33,6 +37,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 FORMAT: Final = "consilium-account-link"
+PROVIDER_FORMAT: Final = "consilium-provider-link"
 VERSION: Final = 1
 DOCUMENT_BYTES_MAX: Final = 16 * 1024
 REASON_CHARS_MAX: Final = 500
@@ -42,6 +47,7 @@ HEADER: Final = HeaderFields("Binary", "", "application/json")
 
 _LINK: Final = Tag("consilium/account-link/1")
 _HALF: Final = Tag("consilium/account-link-half/1")
+_PROVIDER_HALF: Final = Tag("consilium/provider-link-half/1")
 _VOUCHER: Final = Tag("consilium/account-link-voucher/1")
 
 
@@ -106,11 +112,18 @@ class Link(msgspec.Struct, frozen=True):
         return bytes(self.accounts[0] if account == self.accounts[1] else self.accounts[1])
 
     @property
+    def is_by_providers(self) -> bool:
+        """Whether the accounts' holders have signed the halves. Nobody copies denials through such a link."""
+        return self.format == PROVIDER_FORMAT
+
+    @property
     def lacks(self) -> str | None:
         """A description of the next missing signature, or None if the link is complete."""
         unsigned_accounts = [account.hex() for account in self.accounts if self.half(account) is None]
         if unsigned_accounts:
             return f"the signature of account {unsigned_accounts[0]}"
+        if self.is_by_providers:
+            return None if len({half.kept_by for half in self.halves}) == 2 else "a second provider"
         vouching_institutions = {voucher.institution for voucher in self.vouchers}
         wallet_managers = [half.kept_by for half in self.halves if half.kept_by is not None]
         unsigned_managers = [
@@ -147,7 +160,7 @@ def read_link(raw: bytes) -> Link:
             raise ValueError(f"the link document has more than {DOCUMENT_BYTES_MAX} bytes")
         refuse_newer(raw, "the link", FORMAT, VERSION)
         link = decode_json(raw, Link)
-        if (link.format, link.version) != (FORMAT, VERSION):
+        if link.format not in (FORMAT, PROVIDER_FORMAT) or link.version != VERSION:
             raise ValueError(f"unsupported format {link.format[:40]!r} version {link.version}")
         signing_accounts = [half.account for half in link.halves]
         if link.accounts[0] >= link.accounts[1] or len({*signing_accounts}) != len(signing_accounts):
@@ -182,6 +195,23 @@ def signed_by_account(link: Link, wallet: Wallet, record_id: bytes, wallet_manag
     return msgspec.structs.replace(link, halves=(*other_halves, half))
 
 
+def signed_by_provider(link: Link, institution: Wallet, account: bytes, record_id: bytes, end: bytes) -> Link:
+    """Sign an account's half as its holder, and return the document as a provider link."""
+    link = msgspec.structs.replace(link, format=PROVIDER_FORMAT)
+    key = institution.signing
+    signature = key.sign(_half_digest(link, account, record_id, end, institution.identity))
+    half = Half(
+        Hex16(account),
+        Hex16(record_id),
+        Hex16(end),
+        Hex16(institution.identity),
+        Hex32(key.public),
+        Hex64(signature),
+    )
+    other_halves = [existing_half for existing_half in link.halves if existing_half.account != account]
+    return msgspec.structs.replace(link, halves=(*other_halves, half))
+
+
 def end_of(wallet: Wallet, record_id: bytes) -> bytes:
     """Derive the id of the erasure with which the wallet's account withdraws its half of a link."""
     return own_id(wallet, "end of an account link", record_id)
@@ -211,7 +241,7 @@ def _half_digest(
     link: Link, account: bytes, record_id: bytes, erasure_id: bytes, wallet_manager: bytes | None
 ) -> Digest:
     manager_id = None if wallet_manager is None else bytes(wallet_manager)
-    return _HALF.digest(
+    return (_PROVIDER_HALF if link.is_by_providers else _HALF).digest(
         codec.encode((_core_digest(link), bytes(account), bytes(record_id), bytes(erasure_id), manager_id))
     )
 
@@ -232,12 +262,37 @@ def require_signed(state: StateReader, link: Link, chain_id: bytes, at_ms: int) 
         raise Refused("links.bad_document", "the link document belongs to another network")
     for half in link.halves:
         digest = _half_digest(link, half.account, half.record, half.end, half.kept_by)
-        _require_signature(state, half.account, half.key, half.signature, digest, identity.PATIENT, at_ms)
+        if link.is_by_providers:
+            holder = _require_holder(state, half)
+            _require_signature(state, holder, half.key, half.signature, digest, identity.INSTITUTION, at_ms)
+        else:
+            _require_signature(state, half.account, half.key, half.signature, digest, identity.PATIENT, at_ms)
     for voucher in link.vouchers:
         digest = _voucher_digest(link, voucher.institution)
         _require_signature(
             state, voucher.institution, voucher.key, voucher.signature, digest, identity.INSTITUTION, at_ms
         )
+
+
+def require_recorded_signatures(state: StateReader, link: Link, chain_id: bytes, now_ms: int) -> None:
+    """Verify a link like `require_signed`, at the time at which it was first recorded, or else now."""
+    link_records = filter(None, (records.RECORDS.get(state, half.record) for half in link.halves))
+    require_signed(
+        state, link, chain_id, min((record.anchored_ms for record in link_records), default=now_ms)
+    )
+
+
+def _require_holder(state: StateReader, half: Half) -> bytes:
+    """Return the signer of a provider link's half, which must hold the account or have enrolled it."""
+    account, holder = identity.IDENTITIES.get(state, half.account), choices.holder_of(state, half.account)
+    if (
+        half.kept_by is None
+        or account is None
+        or holder is None
+        or half.kept_by not in (holder, account.sponsor)
+    ):
+        raise Refused("links.bad_document", f"the signer does not hold account {half.account.hex()}")
+    return bytes(half.kept_by)
 
 
 def _require_signature(
@@ -299,12 +354,14 @@ class VerifiedLink:
 
 def is_link(payload: bytes) -> bool:
     """Return whether a record's content claims to be a link document."""
-    return FORMAT.encode() in payload[:100]
+    return any(name.encode() in payload[:100] for name in (FORMAT, PROVIDER_FORMAT))
 
 
 def is_active(state: StateReader, link: Link) -> bool:
     """Return whether both accounts have recorded a link, and neither has withdrawn it."""
-    return all(_is_half_active(state, half) for half in link.halves)
+    return all(_is_half_active(state, half) for half in link.halves) and not (
+        link.is_by_providers and any(records.RECORDS.get(state, half.end) for half in link.halves)
+    )
 
 
 async def verified_link_in(

@@ -52,6 +52,11 @@ from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.dicomweb.routes import DicomWeb
+from consilium.gateway.exchange.desk_routes import DeskRoutes
+from consilium.gateway.exchange.jobs import ExchangeJobs
+from consilium.gateway.exchange.review_routes import MatchRoutes
+from consilium.gateway.exchange.search_status import SearchStatus
+from consilium.gateway.exchange.staff_access import StaffAccess
 from consilium.gateway.files.reading import ContentReader
 from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
 from consilium.gateway.gate.gate import Gate
@@ -353,6 +358,12 @@ async def serve(
             settings.escalation_minutes,
         )
     referrals = await asyncio.to_thread(Referrals, services, journal, context.custodians)
+    exchange_jobs = await asyncio.to_thread(ExchangeJobs, session, database, hospital.names)
+    search_status, sharing_routes = SearchStatus(session, database, hospital.names), list[web.RouteDef]()
+    if smart is not None:
+        staff_access = StaffAccess(smart.at_portal, exchange.directory, gate, trail)
+        desk = await asyncio.to_thread(DeskRoutes, staff_access, session, search_status)
+        sharing_routes = [*desk.routes(), *MatchRoutes(staff_access, session, search_status).routes()]
     audit_log = await asyncio.to_thread(
         AuditLogRoutes,
         database,
@@ -400,6 +411,7 @@ async def serve(
         else (),
         review.routes() if review else (),
         merges.routes() if merges else (),
+        sharing_routes,
         inbox.routes if inbox else (),
         referrals.routes(token_resolver, smart.at_portal if smart else None),
         chart_status.routes(
@@ -408,6 +420,7 @@ async def serve(
             stores.shared_charts,
             stores.bulk.tables,
             network_table_of(database.config),
+            search_status,
         )
         if smart
         else (),
@@ -480,6 +493,7 @@ async def serve(
             Periodic(DUPLICATES_JOB, DUPLICATES_INTERVAL_S, backfill.find_duplicates),
             dicomweb.recording_job(),
             *referrals.jobs(),
+            *exchange_jobs.jobs(),
             *(inbox.jobs() if inbox else ()),
             *applications.jobs(context.url),
         )

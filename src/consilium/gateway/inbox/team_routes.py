@@ -21,6 +21,7 @@ from aiohttp import hdrs, web
 from consilium.client.operations.charts.scope import scope_of
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import following, inbox
+from consilium.database.exchange import registrations
 from consilium.database.following import Follower
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
@@ -123,6 +124,7 @@ class TeamRoutes:
         with self._database.write() as transaction:
             for account in accounts:
                 following.end(transaction, account, following.REGISTRATION)
+                registrations.note_care(transaction, account, self._services.session.clock_ms)
             if follower is not None:
                 if follower.team and follower.team not in inbox.teams(transaction):
                     raise Refused("gateway.bad_request", "team: expected the id of one of the teams")

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import DatabaseTransaction, care_relationships, following, inbox, referrals
 from consilium.database.care_relationships import Care
+from consilium.database.exchange import registrations
 from consilium.database.referrals import Referral
 from consilium.formats import strict
 from consilium.formats.fhir.referrals import OPEN_STATES, Progress
@@ -126,6 +127,7 @@ def _note_care(
             is_finished=progress.state not in OPEN_STATES,
         )
         care_relationships.note(transaction, patient, name, None if is_ended else care, now_ms)
+        registrations.note_care(transaction, patient, now_ms, is_sensitive=request.is_sensitive)
     care_relationships.link_record(
         transaction, patient, name, request.record, is_sensitive=request.is_sensitive
     )

@@ -80,7 +80,7 @@ class Part2Lookup:
 
     async def author_of(self, bundle: Bundle) -> Author:
         """Return the Part 2 status of the session's institution and of the bundle's practitioners."""
-        if await self._is_program(self._session.identity):
+        if await self.is_program(self._session.identity):
             return Author(is_part2=True)
         identities_by_reference = _practitioners(bundle)
         return Author(
@@ -88,12 +88,13 @@ class Part2Lookup:
                 [
                     reference
                     for reference in identities_by_reference
-                    if await self._is_program(identities_by_reference[reference])
+                    if await self.is_program(identities_by_reference[reference])
                 ]
             )
         )
 
-    async def _is_program(self, identity: bytes) -> bool:
+    async def is_program(self, identity: bytes) -> bool:
+        """Return whether an institution or a practitioner has a valid Part 2 credential."""
         if identity not in self._status_by_identity:
             self._status_by_identity[identity] = await self._holds_valid(identity)
         return self._status_by_identity[identity]

@@ -23,10 +23,11 @@ from consilium.database import (
     recorded_deaths,
     staff_merges,
 )
+from consilium.database.exchange.schema import SCHEMA as EXCHANGE_SCHEMA
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
 from consilium.formats.person_matching.traits import Traits
-from consilium.ingest.matching import care_events, chart_summaries
+from consilium.ingest.matching import care_events, chart_summaries, exchange_events
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
 from consilium.ingest.matching.patient_index import accounts_query, add_terms, unindexed_query
@@ -149,6 +150,7 @@ class IntakeJournal:
                 filings.SCHEMA,
                 care_plans.SCHEMA,
                 care_relationships.SCHEMA,
+                EXCHANGE_SCHEMA,
                 following.SCHEMA,
                 inbox.SCHEMA,
                 recorded_deaths.SCHEMA,
@@ -350,6 +352,7 @@ class IntakeJournal:
             self._fence(transaction, self.database.patient_ref(identity))
             is_new_chart = not self.has_records(identity)
             care_events.note(transaction, identity, versions, creator, now_ms, is_new_chart=is_new_chart)
+            exchange_events.note(transaction, identity, versions, now_ms)
 
     def reports_death(self, identity: bytes) -> bool:
         """Return whether an import has noted a patient's death."""

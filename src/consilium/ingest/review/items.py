@@ -26,6 +26,8 @@ DEATH_CONFLICT: Final = "death-conflict"
 """Staff have checked in a patient who is recorded as dead."""
 MERGE_UNDONE: Final = "merge-undone"
 """Staff have undone a merge, so the records that arrived during it may be in the wrong chart."""
+LINK_UNDONE: Final = "link-undone"
+"""A link to another provider's patient was wrong, so staff may have relied on a stranger's records."""
 KINDS: Final = (
     IDENTITY_CONFLICT,
     MERGE,
@@ -35,6 +37,7 @@ KINDS: Final = (
     CORRECTION_REQUEST,
     DEATH_CONFLICT,
     MERGE_UNDONE,
+    LINK_UNDONE,
 )
 
 # An original's format selects the code that replays it.

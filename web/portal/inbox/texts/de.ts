@@ -43,6 +43,8 @@ export default {
   "today.kind.declined": "Vom Empfänger abgelehnt",
   "today.kind.medication-stop": "Medikament andernorts abgesetzt",
   "today.kind.medication-pause": "Medikament andernorts pausiert",
+  "today.kind.sharing-ended": "Keine Mitteilungen mehr von einer anderen Einrichtung",
+  "today.kind.wrong-link": "Externe Einträge gehören womöglich zu einer anderen Person",
   "today.kind.medication-resume": "Medikament andernorts fortgesetzt",
   "today.kind.medication-change": "Dosierung andernorts geändert",
   "today.kind.overdue-referral": "Überweisung ohne Antwort",

@@ -43,6 +43,8 @@ export default {
   "today.kind.declined": "Declined by the recipient",
   "today.kind.medication-stop": "Medicine stopped elsewhere",
   "today.kind.medication-pause": "Medicine paused elsewhere",
+  "today.kind.sharing-ended": "No more notices from another provider",
+  "today.kind.wrong-link": "Outside records may be another person's",
   "today.kind.medication-resume": "Medicine resumed elsewhere",
   "today.kind.medication-change": "Dosage changed elsewhere",
   "today.kind.overdue-referral": "Referral without an answer",

@@ -1,0 +1,97 @@
+"""Handle another provider's requests about a link: its completion, its end, and a treatment that rests on it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from consilium.client.discovery import messages, permissions
+from consilium.client.linking import document
+from consilium.client.linking.document import Link
+from consilium.client.operations.identity.attestation import attest
+from consilium.client.wallet import Wallet
+from consilium.contracts.access.provider_rules import witnesses_of
+from consilium.contracts.people import choices
+from consilium.contracts.people.attestation import Attestation
+from consilium.database import DatabaseTransaction, people
+from consilium.database.exchange import matches, registrations, work
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+
+@dataclass(frozen=True, slots=True)
+class LinkRequests:
+    """The requests of the provider `member`. Methods block, and raise Refused `discovery.*` or `links.*`."""
+
+    transaction: DatabaseTransaction
+    state: StateReader
+    wallet: Wallet
+    chain_id: bytes
+    member: bytes
+    now_ms: int
+
+    def complete(self, request: messages.CompleteLink) -> None:
+        """Store a link that this institution has offered, and let the gateway record it."""
+        link = self._verified(request.link)
+        own_half = next((half for half in link.halves if half.kept_by == self.wallet.identity), None)
+        match = own_half and matches.find(self.transaction, own_half.account, link.other(own_half.account))
+        if not (own_half and match and link.is_by_providers) or (match.member, match.record) != (
+            self.member,
+            own_half.record,
+        ):
+            raise Refused("discovery.bad_request", "this provider has not offered the link, or has ended it")
+        if match.state == "certain":
+            matches.save(
+                self.transaction, replace(match, state="linked", link=request.link, time_ms=self.now_ms)
+            )
+            work.request(self.transaction, match.account)
+        elif match.state != "linked":
+            raise Refused("discovery.bad_request", "the match has become doubtful")
+
+    def end(self, request: messages.EndLink) -> None:
+        """End a link that the other provider has ended."""
+        match = matches.find(self.transaction, request.account, request.other)
+        if match is None or match.member != self.member:
+            return
+        if match.state == "linked" or (request.is_wrong and match.link):
+            matches.end_link(self.transaction, match, self.now_ms, is_wrong=request.is_wrong, is_told=True)
+        elif request.is_wrong:
+            matches.save(self.transaction, replace(match, state="rejected", record=b"", end=b""))
+
+    def search_again(self, request: messages.SearchAgain) -> None:
+        """Queue a search, if this institution has searched for the account before or knows of the match."""
+        registration = registrations.find(self.transaction, request.account)
+        known_members = {match.member for match in matches.of_account(self.transaction, request.account)}
+        if registration is not None and self.member in {*registration.results, *known_members}:
+            registrations.search_again(self.transaction, request.account, self.now_ms)
+
+    def witness(self, request: messages.Witness) -> Attestation:
+        """Co-sign a treatment by the account's holder, or by a linked provider with which the patient shares."""
+        state, account = self.state, request.treatment.patient
+        is_allowed = choices.holder_of(state, account) == self.member or self._is_shared(
+            account, request.link
+        )
+        if not is_allowed or self.wallet.identity not in witnesses_of(state, account):
+            raise Refused("discovery.not_witnessed", account.hex())
+        return attest(self.chain_id, self.member, "treatment.attest", request.treatment, self.wallet)
+
+    def _is_shared(self, account: bytes, encoded_link: bytes) -> bool:
+        state, link = self.state, self._verified(encoded_link)
+        other = link.other(account)
+        accounts = [*people.person_in(self.transaction, account, state).accounts, other]
+        match = matches.find(self.transaction, account, other)
+        return (
+            document.is_active(state, link)
+            and choices.holder_of(state, other) == self.member
+            and not (link.is_by_providers and match is not None and match.state != "linked")
+            and permissions.is_sharing(state, accounts)
+            and not permissions.denies(state, accounts, self.member, self.now_ms)
+        )
+
+    def _verified(self, encoded_link: bytes) -> Link:
+        link = document.read_link(encoded_link)
+        if link.lacks is not None:
+            raise Refused("links.incomplete", link.lacks)
+        document.require_recorded_signatures(self.state, link, self.chain_id, self.now_ms)
+        return link

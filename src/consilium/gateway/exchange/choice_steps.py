@@ -1,0 +1,200 @@
+"""Apply a person's choice about sharing to one account, and tell the other providers of a choice that was made here."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+from nacl.utils import random
+
+from consilium.client.discovery import permissions, queries
+from consilium.client.discovery.calls import ask_each
+from consilium.client.discovery.messages import Announce, Locator
+from consilium.client.discovery.queries import Query
+from consilium.client.operations.consent import sharing
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.people import choices
+from consilium.contracts.people.choices import AGREED, REFUSED, Choice
+from consilium.database import DatabaseTransaction
+from consilium.database.exchange import announcements, matches, registrations
+from consilium.database.exchange.matches import Match
+from consilium.database.exchange.registrations import Announcement, Registration
+from consilium.formats.person_matching import discovery
+from consilium.gateway.exchange.turn import Turn
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+AGREEMENT_LOCATORS: Final = 4
+REPEAT_REFUSAL_MS: Final = 7 * DAY_MS
+"""A refusal is sent again after this time, for new providers and for those that have restored a backup."""
+
+
+class Standing(NamedTuple):
+    """What a person's choices allow for one account.
+
+    Attributes:
+        choice: The choice that is in force, or None if she has not been asked.
+        has_agreed_here: Whether her agreement was recorded for this account, as sensitive care requires.
+        agreeing_members: The providers at which a patient with one of her keys has agreed.
+    """
+
+    choice: Choice | None
+    is_sharing: bool
+    has_agreed_here: bool
+    agreeing_members: frozenset[bytes]
+
+    @property
+    def has_refused(self) -> bool:
+        """Whether a refusal is in force."""
+        return self.choice is not None and self.choice.decision == REFUSED
+
+
+async def apply_choices(turn: Turn, tags: Sequence[bytes]) -> Standing:
+    """Copy the choice that prevails among the person's accounts and the announced refusals."""
+    account, own_id = turn.account, turn.session.identity
+    refusing_matches, agreeing_members = await _announced(turn, tags)
+    other_accounts = (await turn.people.of(account)).accounts[1:]
+
+    def copies(state: StateReader) -> tuple[Choice | None, Choice | None]:
+        other_choices = [permissions.own_choice(state, other) for other in other_accounts]
+        other_choices += [_announced_refusal(state, match) for match in refusing_matches]
+        entry = choices.choices_of(state, account)
+        return entry.copied, permissions.wanted_copy(
+            entry, [*filter(None, other_choices)], own_id, turn.now_ms
+        )
+
+    stored_copy, wanted_copy = await turn.judge(copies)
+    if stored_copy != wanted_copy:
+        await sharing.copy(turn.session, account, wanted_copy)
+
+    def standing(state: StateReader) -> Standing:
+        choice, own = choices.choice_of(state, account), permissions.own_choice(state, account)
+        is_sharing = permissions.is_sharing(state, [account])
+        has_agreed_here = is_sharing and own is not None and own.decision == AGREED
+        return Standing(choice, is_sharing, has_agreed_here, agreeing_members)
+
+    return await turn.judge(standing)
+
+
+def _announced_refusal(state: StateReader, match: Match) -> Choice | None:
+    """Return the refusal behind an announcement, as the ledger has it. A doubtful match ends no permit."""
+    own, in_force = permissions.own_choice(state, match.other), choices.choice_of(state, match.other)
+    if own is None or in_force is None or {own.decision, in_force.decision} != {REFUSED}:
+        return None
+    if choices.holder_of(state, match.other) != match.member:
+        return None
+    return replace(own, permits_ended_ms=0) if match.state == "doubtful" else own
+
+
+async def _announced(turn: Turn, tags: Sequence[bytes]) -> tuple[list[Match], frozenset[bytes]]:
+    """Return the pairs whose other account has announced a refusal, and the providers that have an agreement."""
+    own_id, registration = turn.session.identity, turn.registration
+    received = await turn.read(announcements.with_locators, [queries.locator_id(own_id, tag) for tag in tags])
+    refusals = [
+        (announcement.member, opened[0])
+        for announcement in received
+        if announcement.query
+        and (opened := queries.open_query(own_id, tags, announcement.locators, announcement.query))
+    ]
+    stored_matches = await turn.read(matches.of_account, turn.account)
+    refusing_matches = []
+    if refusals or any(match.is_refusal for match in stored_matches):
+        refusing_matches = await turn.write(_grade_refusals, registration, refusals, turn.now_ms)
+    return refusing_matches, frozenset(
+        announcement.member for announcement in received if not announcement.query
+    )
+
+
+def _grade_refusals(
+    transaction: DatabaseTransaction,
+    registration: Registration,
+    refusals: Sequence[tuple[bytes, Query]],
+    now_ms: int,
+) -> list[Match]:
+    """Return the refusals that may be this patient's. A doubtful one counts until a reviewer has rejected it."""
+    demographics, refusing_matches = registration.demographics, []
+    stored_matches = {match.other: match for match in matches.of_account(transaction, registration.account)}
+    for member, query in refusals:
+        match = stored_matches.pop(query.account, None)
+        grade = discovery.grade(
+            query.demographics, demographics, partial(registrations.frequency, transaction)
+        )
+        if match is not None and (match.state == "rejected" or match.member != member):
+            continue
+        if match is None or (match.state == "doubtful" and not match.needs_review):
+            if grade == "none":
+                stored_matches.update({match.other: match} if match else {})
+                continue
+            match = Match(
+                registration.account,
+                query.account,
+                member,
+                "doubtful",
+                now_ms,
+                query.demographics,
+                demographics,
+            )
+            if grade == "certain":
+                matches.delete(transaction, match)
+                refusing_matches.append(replace(match, state="certain"))
+                continue
+        matches.save(transaction, replace(match, is_refusal=True))
+        refusing_matches.append(match)
+    for match in stored_matches.values():
+        if match.is_refusal and match.state == "doubtful" and not match.needs_review:
+            matches.delete(transaction, match)
+        elif match.is_refusal:
+            matches.save(transaction, replace(match, is_refusal=False))
+    return refusing_matches
+
+
+async def announce(turn: Turn, standing: Standing) -> None:
+    """Send the other providers a choice that was recorded for this account, or withdraw one that has ended.
+
+    A hidden patient's choice stays here, because those who know her would learn where she is treated.
+    """
+    registration, own = (
+        turn.registration,
+        await turn.judge(partial(permissions.own_choice, account=turn.account)),
+    )
+    is_refusal = standing.has_refused and own is not None and own.decision == REFUSED
+    is_agreement = standing.has_agreed_here and turn.rule.default == "opt-in"
+    is_hidden = turn.is_part2 or registration.is_hidden
+    tags = registration.tags if (is_refusal or is_agreement) and not is_hidden else ()
+    earlier = registration.announcement
+    if not tags and earlier is None:
+        return
+    content = turn.database.lookup(
+        "exchange.announced", repr((is_refusal, tags, is_refusal and registration.demographics))
+    )
+    if (
+        earlier is None
+        or earlier.content != content
+        or (is_refusal and earlier.time_ms + REPEAT_REFUSAL_MS <= turn.now_ms)
+    ):
+        announcement = Announcement(earlier.id if earlier else random(ID_BYTES), content, turn.now_ms)
+        await turn.change(lambda stored: replace(stored, announcement=announcement))
+    else:
+        announcement = earlier
+
+    def request_for(member: bytes) -> Announce:
+        if tags and is_refusal:
+            encrypted = queries.encrypt_query(member, tags, Query(turn.account, registration.demographics))
+            return Announce(announcement.id, encrypted.locators, encrypted.query)
+        return Announce(
+            announcement.id, [Locator(queries.locator_id(member, tag)) for tag in tags[:AGREEMENT_LOCATORS]]
+        )
+
+    waiting_members = [member for member in turn.other_providers if member not in announcement.members]
+    answers = await ask_each(waiting_members, lambda member: turn.members.call(member, request_for(member)))
+    errors = [answer for answer in answers.values() if isinstance(answer, Refused)]
+    turn.errors += errors
+    if answers or not tags:
+        reached = (*announcement.members, *(member for member, answer in answers.items() if answer is None))
+        remaining = replace(announcement, members=reached) if tags or errors else None
+        await turn.change(lambda stored: replace(stored, announcement=remaining))
+    if tags and is_refusal:
+        turn.return_at(announcement.time_ms + REPEAT_REFUSAL_MS)

@@ -1,0 +1,322 @@
+"""Follow patients whom three hospitals know only from their feeds.
+
+Usage: `python -m tests.simulation.first_day opt-in|opt-out [SCENARIO...]`. It prints each scenario's result as JSON.
+"""
+
+import itertools
+import json
+import sys
+import traceback
+from functools import partial
+from unittest.mock import patch
+
+from nacl.utils import random
+
+from consilium import sdk
+from consilium.client.operations.consent import sharing
+from consilium.contracts.access import treatment
+from consilium.database import open_database
+from consilium.database.exchange import matches, registrations
+from consilium.database.exchange.forms import Form
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.choice_forms import ChoiceForms
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ledger.errors import Refused
+from consilium.node.services.patient_index.directory import Directory
+from consilium.testkit.simulation import runner
+from consilium.testkit.simulation.actions import inputs, operations, people
+from consilium.testkit.simulation.callers import HttpRefusal
+
+HOSPITALS = NORTH, SOUTH, EAST = "North", "South", "East"
+AUTHORITIES = {NORTH: "2.999.7.1", SOUTH: "2.999.7.2", EAST: "2.999.7.3"}
+DAY_S = 86_400
+_numbers = itertools.count(1010, 137)
+
+
+class Patient:
+    """A person as the feeds describe her. Each hospital has its own record number for her."""
+
+    def __init__(self, given, family, born="19720821", number=None):
+        self.given, self.family, self.born = given, family, born
+        self.record_number = f"R{next(_numbers)}"
+        self.number = f"536-20-{self.record_number[1:]}" if number is None else number
+
+
+class Region:
+    def __init__(self, world):
+        self.world, self.message_ids = world, itertools.count()
+
+    def member(self, hospital):
+        return self.world.institution(hospital)
+
+    async def wait(self, seconds=10):
+        await self.world.network.pause(seconds)
+
+    async def send(self, hospital, patient, event="A01", *, allergy="", visit="V1", extra=()):
+        inputs.next_second(self.world)
+        now = f"{inputs.senders_time(self.world):{inputs.HL7_TIME}}"
+        identifiers = f"{patient.record_number}^^^{hospital}&{AUTHORITIES[hospital]}&ISO^MR"
+        if patient.number:
+            identifiers += f"~{patient.number}^^^SSA&2.16.840.1.113883.4.1&ISO^SS"
+        discharge = f"|{now}" if event == "A03" else ""
+        segments = [
+            f"MSH|^~\\&|HIS|{hospital}|CONS|{hospital}|{now}||ADT^{event}|M{next(self.message_ids)}|P|2.5.1",
+            f"EVN|{event}|{now}",
+            f"PID|1||{identifiers}||{patient.family}^{patient.given}||{patient.born}|F",
+            *extra,
+            f"PV1|1|I|W3^12^1{'|' * 16}{visit}{patient.record_number}{'|' * 25}{now}{discharge}",
+            *([f"AL1|1|DA|^{allergy}|SV|Anaphylaxis"] if allergy else []),
+        ]
+        await inputs.send_message(self.member(hospital), "".join(f"{line}\r" for line in segments).encode())
+
+    async def admit(self, patient, **allergies_by_hospital):
+        for hospital, allergy in allergies_by_hospital.items():
+            await self.send(hospital, patient, allergy=allergy)
+        await self.wait()
+
+    def database(self, hospital):
+        return open_database(self.member(hospital).config(), self.member(hospital).wallet)
+
+    def transact(self, hospital, work, *args, **kwargs):
+        with self.database(hospital) as database, database.write() as transaction:
+            return work(transaction, *args, **kwargs)
+
+    def account(self, hospital, patient):
+        number = {"type": {"coding": [{"code": "MR"}]}, "value": patient.record_number}
+        keys = says_who({"identifier": [number | {"system": f"urn:oid:{AUTHORITIES[hospital]}"}]}).keys
+        with self.database(hospital) as database:
+            (account,) = {person.identity for key in keys for person in IntakeJournal(database).known_by(key)}
+        return account
+
+    def own_session(self, hospital, patient):
+        with self.database(hospital) as database:
+            wallets = ManagedWallets(database)
+            wallet = wallets.open(wallets.of_account(self.account(hospital, patient)), lambda: "")
+        return self.world.network.session(self.member(hospital), wallet)
+
+    def states(self, hospital, patient):
+        return sorted(
+            match.state
+            for match in self.transact(hospital, matches.of_account, self.account(hospital, patient))
+        )
+
+    async def choose(self, hospital, patient, decision):
+        session, account = self.member(hospital).session, self.account(hospital, patient)
+        with self.database(hospital) as database:
+            form = Form(random(16), account, decision, session.clock_ms, "signed", "Rosa")
+            form = await ChoiceForms(session, database).record(form)
+        await self.wait()
+        return form
+
+    async def decisions(self, patient, hospitals):
+        session = self.member(NORTH).session
+        choices = [
+            await sharing.choice_of(session, self.account(hospital, patient)) for hospital in hospitals
+        ]
+        return [choice and choice.decision for choice in choices]
+
+    async def allergies(self, hospital, patient):
+        path = f"/fhir/AllergyIntolerance?patient={self.account(hospital, patient).hex()}"
+        reply = await self.world.http(f"{hospital}-doctor").get(path)
+        resources = [entry["resource"] for entry in reply.accepted().json.get("entry", ())]
+        return sorted(one["code"]["text"] for one in resources if one["resourceType"] == "AllergyIntolerance")
+
+    async def is_treated(self, patient, *, by, at):
+        session = self.member(by).session
+        index = await session.state(treatment.TREATING, self.account(at, patient), session.identity)
+        relationships = await session.states(treatment.RELATIONSHIPS, index.relationships if index else [])
+        return any(session.clock_ms < relationship.not_after for relationship in relationships)
+
+    async def inbox(self, hospital):
+        return (await self.world.http(f"{hospital}-doctor").get("/staff/inbox?limit=100")).accepted().text
+
+    async def pass_days(self, days):
+        for _ in range(0, days, 5):
+            await self.world.network.jump(5 * DAY_S)
+            await self.wait(3)
+
+
+async def one_agreement_shows_both_other_hospitals_and_one_refusal_ends_it(region):
+    mirela, twin = Patient("Mirela", "Dorvasel"), Patient("Marela", "Dorvasel")
+    await region.send(SOUTH, twin, allergy="Aspirin")
+    await region.admit(mirela, North="", South="Penicillin", East="Latex")
+    assert (await region.allergies(NORTH, mirela), region.states(SOUTH, mirela)) == ([], [])
+    await region.choose(NORTH, mirela, "agreed")
+    assert await region.allergies(NORTH, mirela) == ["Latex", "Penicillin"]
+    await region.wait()
+    assert await region.allergies(EAST, mirela) == ["Latex", "Penicillin"]
+    assert (await region.allergies(SOUTH, twin), region.states(SOUTH, twin)) == (["Aspirin"], [])
+    await region.choose(EAST, mirela, "refused")
+    assert await region.decisions(mirela, HOSPITALS) == ["refused"] * 3
+    assert [await region.allergies(hospital, mirela) for hospital in HOSPITALS] == [
+        [],
+        ["Penicillin"],
+        ["Latex"],
+    ]
+    assert (await region.choose(NORTH, mirela, "agreed")).refusal == "sharing.refusal_stands"
+    await region.choose(EAST, mirela, "agreed")
+    assert await region.allergies(NORTH, mirela) == ["Latex", "Penicillin"]
+
+
+async def an_agreement_reaches_a_hospital_that_registers_her_later(region):
+    noreen = Patient("Noreen", "Castellan", "19500723")
+    await region.admit(noreen, South="Penicillin")
+    await region.choose(SOUTH, noreen, "agreed")
+    await region.admit(noreen, North="")
+    assert await region.allergies(NORTH, noreen) == ["Penicillin"]
+
+
+async def an_admission_finds_the_outside_allergy_within_ten_seconds(region):
+    edith = Patient("Edith", "Lindqvist", "19480302")
+    await region.admit(edith, South="Penicillin")
+    await region.admit(edith, North="")
+    assert await region.allergies(NORTH, edith) == ["Penicillin"]
+    with region.database(SOUTH) as database:
+        log = Directory(database).lines(region.account(SOUTH, edith))
+    assert [entry.institution for entry in log] == [region.member(NORTH).session.identity]
+
+
+async def a_refusal_reaches_an_account_that_is_created_later(region):
+    greta = Patient("Greta", "Okonkwo", "19850611")
+    await region.admit(greta, South="Penicillin")
+    await region.choose(SOUTH, greta, "refused")
+    await region.admit(greta, North="Latex", East="")
+    assert await region.decisions(greta, HOSPITALS) == ["refused"] * 3
+    assert (await region.allergies(EAST, greta), region.states(EAST, greta)) == ([], [])
+    await region.choose(SOUTH, greta, "agreed")
+    await region.wait()
+    assert await region.allergies(EAST, greta) == ["Latex", "Penicillin"]
+
+
+async def a_doubtful_match_waits_for_the_holders_reviewer(region):
+    ilse = Patient("Ilse", "Vandermolen", "19610914", number="")
+    await region.admit(ilse, South="Penicillin")
+    await region.admit(ilse, North="")
+    assert (await region.allergies(NORTH, ilse), region.states(SOUTH, ilse)) == ([], ["doubtful"])
+    accounts = region.account(SOUTH, ilse), region.account(NORTH, ilse)
+    region.transact(SOUTH, matches.review, *accounts, "Rosa", is_same_person=True)
+    await region.wait()
+    assert await region.allergies(NORTH, ilse) == ["Penicillin"]
+
+
+async def undoing_a_link_separates_the_charts_and_warns_the_reader(region):
+    anna = Patient("Anna", "Brightwater", "19900405")
+    await region.admit(anna, North="", South="Penicillin", East="Latex")
+    await region.wait()
+    assert await region.allergies(NORTH, anna) == ["Latex", "Penicillin"]
+    await region.choose(SOUTH, anna, "refused")
+    accounts = region.account(SOUTH, anna), region.account(NORTH, anna)
+    region.transact(SOUTH, matches.undo, *accounts, "Rosa", region.member(SOUTH).session.clock_ms)
+    await region.wait()
+    assert "wrong-link" in await region.inbox(NORTH)
+    assert await region.decisions(anna, [NORTH, SOUTH]) == [None, "refused"]
+    await region.choose(SOUTH, anna, "agreed")
+    await region.send(NORTH, anna, visit="V2")
+    await region.wait()
+    assert (await region.allergies(NORTH, anna), region.states(NORTH, anna)) == ([], ["doubtful", "rejected"])
+    assert not await region.is_treated(anna, by=NORTH, at=SOUTH)
+    for hospital in (NORTH, SOUTH):
+        assert "link-undone" in json.dumps(await region.member(hospital).command("review", "list"))
+
+
+async def a_confidential_visit_and_a_block_answer_none(region):
+    vera, berta = Patient("Vera", "Quillfeather", "19770208"), Patient("Berta", "Holmgaard", "19661130")
+    await region.send(SOUTH, vera, allergy="Penicillin", extra=["PD1||||||||||||Y"])
+    await region.admit(berta, South="Penicillin")
+    north_id = region.member(NORTH).session.identity
+    await sdk.consent.grant(
+        region.own_session(SOUTH, berta), north_id, ["TREAT"], not_after_ms=sdk.consent.FOREVER, effect="deny"
+    )
+    for patient in (vera, berta):
+        await region.admit(patient, North="")
+        results = region.transact(NORTH, registrations.find, region.account(NORTH, patient)).results
+        assert {result.grade for result in results.values()} == {"none"}
+        assert (region.states(NORTH, patient), region.states(SOUTH, patient)) == ([], [])
+
+
+async def a_hospital_that_was_down_is_searched_when_it_returns(region):
+    hedy = Patient("Hedy", "Marchetti", "19550817")
+    await region.admit(hedy, South="Penicillin", East="Latex")
+    await region.member(EAST).stop()
+    await region.admit(hedy, North="")
+    await region.wait(30)
+    assert "Penicillin" in await region.allergies(NORTH, hedy)
+    await region.world.network.heal()
+    await region.wait(70)
+    assert region.states(NORTH, hedy) == ["linked", "linked"]
+
+
+async def a_restore_and_an_erasure_leave_the_other_links_working(region):
+    await operations.BackUp(SOUTH).run(region.world)
+    lucia = Patient("Lucia", "Ferreiro", "19821224")
+    await region.admit(lucia, South="Penicillin", East="Latex")
+    await operations.Restore(SOUTH).run(region.world)
+    await region.admit(lucia, North="")
+    assert await region.allergies(NORTH, lucia) == ["Latex", "Penicillin"]
+    await sdk.erasure.request(region.own_session(EAST, lucia), "consent-withdrawn")
+    await region.wait(20)
+    assert (await region.allergies(NORTH, lucia), region.states(NORTH, lucia)) == (["Penicillin"], ["linked"])
+
+
+async def a_treatment_is_renewed_during_a_stay_and_ends_after_it(region):
+    olga, cancelled = Patient("Olga", "Tremontaine", "19390519"), Patient("Paula", "Nakamura", "19940126")
+    for patient in (olga, cancelled):
+        await region.admit(patient, South="Penicillin", North="")
+        assert await region.is_treated(patient, by=NORTH, at=SOUTH)
+    await region.send(NORTH, cancelled, "A11")
+    await region.pass_days(35)
+    assert [await region.is_treated(patient, by=NORTH, at=SOUTH) for patient in (olga, cancelled)] == [
+        True,
+        False,
+    ]
+    await region.send(NORTH, olga, "A03")
+    await region.pass_days(25)
+    assert await region.is_treated(olga, by=NORTH, at=SOUTH)
+    await region.pass_days(10)
+    assert not await region.is_treated(olga, by=NORTH, at=SOUTH)
+
+
+SCENARIOS = {
+    "opt-in": (
+        one_agreement_shows_both_other_hospitals_and_one_refusal_ends_it,
+        an_agreement_reaches_a_hospital_that_registers_her_later,
+    ),
+    "opt-out": (
+        an_admission_finds_the_outside_allergy_within_ten_seconds,
+        a_refusal_reaches_an_account_that_is_created_later,
+        a_doubtful_match_waits_for_the_holders_reviewer,
+        undoing_a_link_separates_the_charts_and_warns_the_reader,
+        a_confidential_visit_and_a_block_answer_none,
+        a_hospital_that_was_down_is_searched_when_it_returns,
+        a_restore_and_an_erasure_leave_the_other_links_working,
+        a_treatment_is_renewed_during_a_stay_and_ends_after_it,
+    ),
+}
+
+
+def main(default, *prefixes):
+    failures = {}
+
+    async def play(_run, world, _story):
+        for hospital in HOSPITALS:
+            await people.hire(world, f"{hospital}-doctor", hospital, "clinician")
+        region = Region(world)
+        for scenario in SCENARIOS[default]:
+            if scenario.__name__.startswith(prefixes or ""):
+                try:
+                    await scenario(region)
+                    failures[scenario.__name__] = None
+                except (AssertionError, HttpRefusal, Refused):
+                    failures[scenario.__name__] = traceback.format_exc()
+
+    with (
+        patch.object(runner._Run, "_live", play),
+        patch.object(runner, "Network", partial(runner.Network, sharing=default)),
+    ):
+        outcome = runner.run_story(1, [], is_verbose=bool(prefixes))
+    print(json.dumps(failures | {"errors": outcome.detail or None}))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
