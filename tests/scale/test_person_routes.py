@@ -44,7 +44,7 @@ ONE_ACCOUNT = {
 UNOBSERVED = {
     "The sample data gives both accounts the same answer.": """
         /apps/visit/encounters/open /fhir/Patient/{patient}/Condition /fhir/PlanDefinition/hypertension/$apply
-        /fhir/CoverageEligibilityRequest/$submit
+        /fhir/CoverageEligibilityRequest/$submit /staff/sharing/{patient}
     """,
 }
 NOT_CALLED = {
@@ -65,6 +65,8 @@ NOT_CALLED = {
         /apps/visit/appointments /apps/visit/appointments/{id}/check-in /apps/visit/visits /apps/visit/walk-ins
         /staff/deaths/{patient}/attestation /staff/deaths/{patient}/reversal /staff/moves/{patient}
         /cds-services/care-plans/Patient/{id}/reminders /staff/filing/{patient}
+        /staff/sharing/{patient}/choice /staff/sharing/{patient}/answers
+        /staff/matches/{patient}/{other} /staff/matches/{patient}/{other}/undo
     """,
 }
 GROWING_LOG = "GET /fhir/AuditEvent?patient={patient}"

@@ -160,6 +160,8 @@ ATTEMPTS |= {
     "Share the HIV category with a hospital": sharing("hiv"),
     "Attest a death": page_at("/staff/deaths/{patient}/attestation", {}),
     "List the merged patients": page_at("/staff/merges"),
+    "List the doubtful matches": page_at("/staff/matches"),
+    "Open the sharing desk": page_at("/staff/sharing/{patient}"),
     "Open the review queue": page_at("/staff/review"),
     "List one's colleagues": page_at("/staff/people"),
     "Get a suggestion for a note's category": page_at("/staff/note-categories", {"text": "Sore throat"}),

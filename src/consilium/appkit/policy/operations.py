@@ -28,7 +28,9 @@ class OperationClass(StrEnum):
     REVIEW = "review"
     """Work on the review queue."""
     MERGE = "merge"
-    """Merge two of the institution's patients, and undo a merge."""
+    """Merge two of the institution's patients, decide a match with another provider's, and undo either."""
+    SHARING = "sharing"
+    """Record a patient's choice about sharing, and see at which providers she was found."""
     STAFF_ACTION = "staff-action"
     """Perform any application's staff action. A role also allows those that need one of its own permissions."""
 
@@ -66,6 +68,7 @@ ACTIONS: Final = (
     OperationClass.AUDIT,
     OperationClass.REVIEW,
     OperationClass.MERGE,
+    OperationClass.SHARING,
     OperationClass.STAFF_ACTION,
 )
 """The classes that a role must allow. An operation of any other class has the check that its description names."""

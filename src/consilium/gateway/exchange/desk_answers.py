@@ -55,7 +55,9 @@ def demographics_of(answers: Answers) -> Demographics:
             raise Refused("patients.bad_number", "the number is incomplete, or is a placeholder")
         demographics = replace(demographics, numbers=discovery.demographics_of_number(number).numbers)
     if demographics == Demographics():
-        raise Refused("gateway.bad_request", "give a national number, a former family name or a former address")
+        raise Refused(
+            "gateway.bad_request", "give a national number, a former family name or a former address"
+        )
     return demographics
 
 
@@ -88,7 +90,9 @@ class DeskAnswers:
                 return
             # The newest source wins a conflict, so another number would remove the veto that protects a stranger.
             if discovery.changes_identity(replace(registration, sources=sources).demographics, answers):
-                raise Refused("gateway.bad_request", "the registration has another number, so correct it first")
+                raise Refused(
+                    "gateway.bad_request", "the registration has another number, so correct it first"
+                )
             attempts_ms = self._recent_attempts_ms(account)
             if len(attempts_ms) >= ATTEMPTS_MAX:
                 raise Refused(

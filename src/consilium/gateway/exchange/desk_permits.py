@@ -92,12 +92,18 @@ class DeskPermits:
     async def _grant(self, form: Form, permit: PermitRequest, until_ms: int) -> None:
         institution = self._institution
         choice = await sharing.choice_of(institution, form.account)
-        if choice is None or choice.form != form.id:  # Repeating an old form must not override a later refusal.
+        if (
+            choice is None or choice.form != form.id
+        ):  # Repeating an old form must not override a later refusal.
             raise Refused("sharing.outdated", form.account.hex())
         if (wallet := await self.wallet(form.account)) is None:
             raise Refused("consent.not_applied")
         session = Session(
-            institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms, certified=True
+            institution.rpc,
+            institution.genesis,
+            wallet,
+            clock_ms=lambda: institution.clock_ms,
+            certified=True,
         )
         class_map = await class_map_from(session, wallet)
         provision = Provision(

@@ -161,6 +161,10 @@ class DeskRoutes:
         if facts is not None:
             if earlier is None:
                 _require_recordable(form, facts)
+            if facts.choice is not None:  # This choice is newer, even if the gateway's clock is behind.
+                form = msgspec.structs.replace(
+                    form, chosen_ms=max(form.chosen_ms, facts.choice.chosen_ms + 1)
+                )
             if permit is not None:
                 await self._permits.check(form, permit, facts.rule)
         try:

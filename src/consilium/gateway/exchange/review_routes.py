@@ -56,7 +56,11 @@ class MatchRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
-        return [web.get(MATCHES, self._list), web.post(PAIR, self._review), web.post(f"{PAIR}/undo", self._undo)]
+        return [
+            web.get(MATCHES, self._list),
+            web.post(PAIR, self._review),
+            web.post(f"{PAIR}/undo", self._undo),
+        ]
 
     async def _list(self, request: web.Request) -> web.Response:
         requester = await self._access.authenticate(request)
@@ -91,7 +95,9 @@ class MatchRoutes:
 
         def store() -> None:
             with self._database.write() as transaction:
-                matches.review(transaction, account, other, staff_name(requester), is_same_person=is_same_person)
+                matches.review(
+                    transaction, account, other, staff_name(requester), is_same_person=is_same_person
+                )
 
         await self._database.run(store)
         return await self._decided(requester, account, other, "confirmed" if is_same_person else "rejected")

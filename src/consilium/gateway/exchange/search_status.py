@@ -83,7 +83,9 @@ class Searches:
         doubtful_times_ms = [result.time_ms for _, result in results if result.grade == "doubtful"]
         # A patient who has refused elsewhere has not agreed that staff here learn where she is registered.
         doubtful_times_ms += [
-            match.time_ms for match in pairs if match.state in ("doubtful", "certain") and not match.is_refusal
+            match.time_ms
+            for match in pairs
+            if match.state in ("doubtful", "certain") and not match.is_refusal
         ]
         if doubtful_times_ms:
             return status("doubtful", max(doubtful_times_ms), is_outdated=is_outdated and bool(results))
@@ -150,7 +152,9 @@ class SearchStatus:
         searches = await self.searches(account)
         if not searches.registrations or not (providers := self.providers(searches, rule)):
             return None
-        choice = await CertifiedState(self._institution.rpc).judge(partial(choices.choice_of, patient=account))
+        choice = await CertifiedState(self._institution.rpc).judge(
+            partial(choices.choice_of, patient=account)
+        )
         summary = ChartSummary(
             [provider.name for provider in providers if provider.state == "doubtful"],
             [provider.name for provider in providers if provider.state == "not-searched"],

@@ -134,7 +134,19 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/fhir/AuditEvent/{id}",
         "/fhir/AuditEvent/{id}/$receipt",
     ),
-    OperationClass.MERGE: ("/staff/merges", "/staff/merges/{patient}/{other}", "/staff/merges/{number}/undo"),
+    OperationClass.MERGE: (
+        "/staff/matches",
+        "/staff/matches/{patient}/{other}",
+        "/staff/matches/{patient}/{other}/undo",
+        "/staff/merges",
+        "/staff/merges/{patient}/{other}",
+        "/staff/merges/{number}/undo",
+    ),
+    OperationClass.SHARING: (
+        "/staff/sharing/{patient}",
+        "/staff/sharing/{patient}/answers",
+        "/staff/sharing/{patient}/choice",
+    ),
     OperationClass.REVIEW: ("/staff/review", "/staff/review/{number}"),
 }
 ROUTE_CLASSES: Final = {route: kind for kind, routes in _ROUTES_BY_CLASS.items() for route in routes}

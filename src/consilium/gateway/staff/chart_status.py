@@ -5,6 +5,9 @@
 
 The GET request opens no chart and adds nothing to the patient's access log, unless the chart is open only at another
 gateway.
+
+For an open chart, both responses have `exchange` if a match is doubtful, a provider was not searched, or the patient has
+not been asked under opt-in.
 """
 
 from __future__ import annotations
@@ -38,6 +41,7 @@ from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.exchange.search_status import ChartSummary, SearchStatus
 from consilium.gateway.gate.ledger_limits import Limit
 from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.authentication import TokenResolver
@@ -69,10 +73,15 @@ def routes(
     shared_charts: SharedCharts | None = None,
     tables: TableCache | None = None,
     classification_table: Table | None = None,
+    search_status: SearchStatus | None = None,
 ) -> list[web.RouteDef]:
     """Return the chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution.
     `tables` has the drug tables that give the medications' ingredients.
     """
+
+    async def exchange_of(patient: bytes, *, may_be_cached: bool) -> dict[str, ChartSummary]:
+        summary = search_status and await search_status.for_chart(patient, may_be_cached=may_be_cached)
+        return {"exchange": summary} if summary else {}
 
     async def status(request: web.Request) -> web.Response:
         requester, patient = (
@@ -96,6 +105,7 @@ def routes(
                 "mark": chart_fingerprint(joined(displayed_charts)) if patient in open_charts else "",
                 "outdated": any(charts.has_news(requester, account) for account in accounts),
                 "connected": charts.is_receiving_events,
+                **(await exchange_of(patient, may_be_cached=True) if patient in open_charts else {}),
             }
         )
 
@@ -174,6 +184,7 @@ def routes(
                 "linked": [account.hex() for account in linked_accounts],
                 **({"role_purpose": requester.purpose} if is_limited else {}),
                 "write_basis": await has_write_basis(session, institution, patient),
+                **({} if is_closed else await exchange_of(patient, may_be_cached=False)),
             }
         )
 

@@ -1,6 +1,7 @@
 """A clinic with a gateway and two registrations of one patient."""
 
 import json
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from unittest import mock
 
@@ -113,6 +114,12 @@ class Clinic:
 
 @pytest.fixture
 async def clinic(tmp_path):
+    async with open_clinic(tmp_path) as opened_clinic:
+        yield opened_clinic
+
+
+@asynccontextmanager
+async def open_clinic(tmp_path, more_routes=lambda desk, directory, gate, audit: ()):
     async with open_desk(tmp_path) as desk:
         writes, tokens, north = desk.writes, desk.endpoint.askers, desk.care.north
         ids, journal = SenderIds(writes), IntakeJournal(writes.store.database)
@@ -122,6 +129,7 @@ async def clinic(tmp_path):
         dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known_patients=journal)
         audit = mock.AsyncMock()
         parts = (
+            more_routes(desk, exchange.directory, gate, audit),
             exchange.routes(tokens),
             StaffPatientSearch(exchange.directory, IndexBackfill(journal, north), gate, north).routes(tokens),
             MergeRoutes(tokens, exchange.directory, gate, north, audit).routes(),
