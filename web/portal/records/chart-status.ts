@@ -1,7 +1,7 @@
 // <cs-chart-status .source> stands above a chart. It says what the chart lacks and why, and what the reader can do about it.
 
 import { html, nothing } from "lit";
-import { has, t } from "../parts/language.js";
+import { has, listed, t } from "../parts/language.js";
 import { progressBar } from "../parts/progress.ts";
 import "../parts/refusal.js";
 import "./chart-reason.ts";
@@ -61,9 +61,20 @@ class ChartStatus extends SourceElement {
     const released = source.records.filter((record) => source.released.has(record.resource.id) && record.categories.length === 0).length;
     return html`${source.linkedAccounts.map((account) => html`<p class="chart-notice strong">${t("source.linked")}
         <a href="#/chart/${account}">${t("source.linked.open")}</a></p>`)}
+      ${this.#exchange(source)}
       ${source.rolePurpose ? html`<p class="chart-notice strong">${t(source.rolePurpose === "HPAYMT" ? "source.role.payment" : "source.role")}</p>` : nothing}
       ${count > 0 ? html`<p class="chart-notice">${t("release.waiting", { count })}</p>` : nothing}
       <div role="status">${released > 0 ? html`<p class="chart-notice">${t("release.count", { count: released })}</p>` : nothing}</div>`;
+  }
+
+  #exchange({ exchange }: ClinicianSource) {
+    if (!exchange) return nothing;
+    const sentences = [
+      exchange.doubtful.length > 0 && t("source.doubtful", { names: listed(exchange.doubtful) }),
+      exchange.is_unasked && t("source.unasked"),
+      exchange.not_searched.length > 0 && t("source.notSearched", { names: listed(exchange.not_searched) }),
+    ];
+    return html`<p class="chart-notice strong">${sentences.filter(Boolean).join(" ")}</p>`;
   }
 
   async #retry(): Promise<void> {

@@ -9,11 +9,19 @@ import type { Shift } from "../shift/shift.js";
 import { type Extension, originOf } from "./origin.ts";
 import { ChartSource, type Scope, type SourceRecord, UPDATE_INTERVAL_MS, sleep } from "./source.ts";
 
+/** Why other providers' records may be missing. The lists hold their names. */
+interface ExchangeSummary {
+  doubtful: string[];
+  not_searched: string[];
+  is_unasked: boolean;
+}
+
 /** The response to `GET /staff/charts/PATIENT` (gateway/staff/chart_status.py). */
 interface ChartStatus {
   mark: string;
   outdated: boolean;
   connected: boolean;
+  exchange?: ExchangeSummary;
 }
 
 /** The response to `POST /staff/charts/PATIENT`. */
@@ -30,6 +38,7 @@ interface OpenedChart {
   /** Whether the chart is closed except for entries that wait for the ledger. Polls then report no mark. */
   closed?: boolean;
   linked?: string[];
+  exchange?: ExchangeSummary;
   role_purpose?: string;
   sensitive: string[];
   releasable: string[];
@@ -68,6 +77,7 @@ export class ClinicianSource extends ChartSource {
   hasWriteBasis = true;
   /** The patient's other accounts, whose records are not in this chart. */
   linkedAccounts: string[] = [];
+  exchange: ExchangeSummary | undefined;
   /** If the reader's roles hide part of the chart, the purpose for which they read the rest. */
   rolePurpose = "";
   /** The FHIR IDs of the documents that were released from this page. A document keeps its ID across versions. */
@@ -130,6 +140,7 @@ export class ClinicianSource extends ChartSource {
     signal.throwIfAborted();
     this.#hasOpened = true;
     this.linkedAccounts = status.linked ?? [];
+    this.exchange = status.exchange;
     this.rolePurpose = status.role_purpose ?? "";
     this.isArriving ||= status.loading ?? false;
     this.#applyStatus(status);
@@ -201,6 +212,10 @@ export class ClinicianSource extends ChartSource {
   }
 
   async #update(status: ChartStatus): Promise<void> {
+    if (JSON.stringify(status.exchange) !== JSON.stringify(this.exchange)) {
+      this.exchange = status.exchange;
+      this.notify();
+    }
     const isDue = Date.now() - this.#updatedMs >= UPDATE_INTERVAL_MS;
     const hasReconnected = this.#isOffline && status.connected;
     // The endpoint hears no events about a closed chart. Asking again is free, because it requests nothing that is refused.

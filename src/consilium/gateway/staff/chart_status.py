@@ -6,8 +6,8 @@
 The GET request opens no chart and adds nothing to the patient's access log, unless the chart is open only at another
 gateway.
 
-For an open chart, both responses have `exchange` if a match is doubtful, a provider was not searched, or the patient has
-not been asked under opt-in.
+For an open chart, both responses have `exchange` if a match is doubtful, a provider was not searched, or the patient
+has not been asked under opt-in.
 """
 
 from __future__ import annotations

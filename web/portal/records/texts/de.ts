@@ -85,6 +85,9 @@ export default {
   "release.sensitive": "Dieses Dokument bleibt geschützt, weil es ein sensibles Thema erwähnt, als vertraulich gekennzeichnet ist oder zu einem sensiblen Eintrag gehört.",
   "release.pending": "Die Freigabe ist in Ihrer Einrichtung gespeichert und wird wirksam, sobald das Netzwerk sie bestätigt.",
   "release.count": { one: "Das Dokument wurde als allgemein freigegeben.", other: "{count} Dokumente wurden als allgemein freigegeben." },
+  "source.doubtful": "Möglicherweise gibt es weitere Unterlagen bei: {names}.",
+  "source.unasked": "Diese Person wurde noch nicht zum Datenaustausch befragt.",
+  "source.notSearched": "Nicht durchsucht: {names}.",
   "source.linked": "Diese Person hat eine weitere, verknüpfte Akte. Deren Allergien, Medikamente und andere Einträge stehen nicht hier.",
   "source.linked.open": "Verknüpfte Akte öffnen",
   "release.waiting": {

@@ -85,6 +85,9 @@ export default {
   "release.sensitive": "This document stays restricted, because it mentions a sensitive topic, is labelled as confidential, or belongs to a sensitive record.",
   "release.pending": "The release is stored at your institution, and takes effect when the network confirms it.",
   "release.count": { one: "The document was released as general.", other: "{count} documents were released as general." },
+  "source.doubtful": "Possible records elsewhere: {names}.",
+  "source.unasked": "This person has not been asked about sharing.",
+  "source.notSearched": "Not searched: {names}.",
   "source.linked": "This person has another, linked chart. Its allergies, medications and other records are not shown here.",
   "source.linked.open": "Open the linked chart",
   "release.waiting": {
