@@ -12,10 +12,11 @@ import { remember, remembered } from "consilium-web/portal/work/chart-source.js"
 import { nameOrId, type Patient, quarterDays, saveRequest, searchFor, textField } from "./desk.ts";
 import { type Details, detailsFields, detailsOf, type Likeness, likenessNotes, type Person, personSummary } from "./details.ts";
 import { type Invitation, invitationLetter } from "./invitation.ts";
+import { type SharingDesk, sharingDesk } from "./sharing.ts";
 
 const HOUR_MS = 60 * 60 * 1000;
 
-type Task = "register" | "correct" | "claim" | "invite" | "recovery" | "guardian" | "end";
+type Task = "register" | "correct" | "claim" | "invite" | "recovery" | "guardian" | "end" | "sharing";
 
 interface Match {
   person: Person;
@@ -39,6 +40,7 @@ class ReceptionPage extends WorkPage {
   #newPatient: (Details & { number: string }) | undefined;
   /** The details that are being corrected. */
   #person: Person | undefined;
+  #sharing: SharingDesk | undefined;
   #institution = "";
   #search = { number: "", born: "" };
   #recordNumber = "";
@@ -47,6 +49,21 @@ class ReceptionPage extends WorkPage {
   override async load(): Promise<void> {
     this.#institution = (await this.session.state("identity", this.session.identity)).sponsor;
     await this.loadNames([this.#institution]);
+    // Reception's other tasks must work even if the sharing desk is closed to this user.
+    this.#sharing = this.found && await this.shift.fhir.get(this.#staffUrl(`sharing/${this.found.account}`)).catch(() => undefined);
+  }
+
+  #staffUrl(path: string): string {
+    return this.shift.fhir.base.replace(/fhir$/, `staff/${path}`);
+  }
+
+  #sharingDesk(patient: Patient): unknown {
+    const send = async (path: string, body: object): Promise<void> => {
+      await this.shift.fhir.post(this.#staffUrl(path), body);
+      await this.refresh();
+    };
+    return html`<p>${this.#button(t("shell.back"), () => this.#show(patient), "link")}</p><h2 tabindex="-1">${patient.name}</h2>
+      <p>${this.#button(t("exchange.reload"), () => this.refresh())}</p>${this.#sharing && sharingDesk(this.#sharing, patient.account, patient.name, send)}`;
   }
 
   /** Shows a patient or a task, and removes the confirmation of the previous one. */
@@ -70,6 +87,7 @@ class ReceptionPage extends WorkPage {
     const { found, task } = this;
     if (!found) return task === "register" ? this.#registration() : this.#finder();
     if (!task || task === "register") return this.#summary(found);
+    if (task === "sharing") return this.#sharingDesk(found);
     return html`<p>${this.#button(t("shell.back"), () => this.#show(found), "link")}</p>
       <h2 tabindex="-1">${t(`reception.${task}.title`, { name: found.name })}</h2>
       ${task === "correct" ? this.#person && this.#correction(this.#person) : task === "guardian" ? this.#guardian(found) : task === "end" ? this.#ending(found) : task === "invite" ? this.#invitation(found) : this.#newDevice(found, task)}`;
@@ -174,6 +192,7 @@ class ReceptionPage extends WorkPage {
       ${patient.is_managed && !canEnrol ? html`<p>${t("refused.recovery.has_guardian")}</p>` : nothing}
       <div class="buttons">
         ${this.may("visit.book") ? this.#button(t("reception.book"), () => this.#book(patient)) : nothing}
+        ${this.#sharing?.can_record ? this.#button(t("exchange.title"), () => this.#show(patient, "sharing")) : nothing}
         ${canEnrol ? task("claim", "") : nothing}${canInvite ? task("invite") : nothing}${task("guardian")}${patient.is_managed ? nothing : task("recovery")}
         ${patient.has_strict_powers && guardians.length ? task("end") : nothing}
         ${actionButton({ label: t("reception.correct"), run: () => this.#startCorrection(patient) })}
