@@ -32,6 +32,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "Consent": {
         "consent": "Grant, revoke, list, import and export consents.",
+        "sharing": "Record patients' choices about sharing, and review matches.",
         "guest": "Share records by link with a person who has no account.",
         "access": "Show the access log and the accounting of disclosures.",
         "preferences": "Show and set a patient's emergency and opt-out preferences.",
@@ -109,6 +110,7 @@ MODULES: Final = {
     "representation": "consent.representation",
     "review": "records.review",
     "sessions": "identity.sessions",
+    "sharing": "sharing.commands",
     "staff": "identity.staff",
     "summaries": "emergency.summaries",
     "teams": "identity.teams",

@@ -19,15 +19,19 @@ from consilium.contracts.access.consent import CONSENTS, DENY, EVERYBODY, actors
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import covers
 from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE
+from consilium.contracts.people.choices import AGREED
 from consilium.contracts.people.identity import GUEST, IDENTITIES, KEYS, PATIENT
 from consilium.contracts.people.teams import TEAMS
 from consilium.database import Database, people
+from consilium.database.exchange import registrations
+from consilium.database.exchange.schema import SCHEMA as EXCHANGE_SCHEMA
 from consilium.database.managed_wallets import CLAIMED, ManagedWallets
-from consilium.ingest.consent.choices import is_denial, read_denial, review_reason
+from consilium.ingest.consent.choices import StatedChoice, is_denial, read_denial, review_reason
 from consilium.ingest.consent.fhir_import import placeholder_class_map
 from consilium.ingest.review.items import NO_ORIGINAL, NOT_RECORDED, Finding
 from consilium.ingest.review.ranking import HARM
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.sent_choices import SentChoices
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
@@ -43,16 +47,25 @@ _ID: Final = Tag("consilium/sent-denial/1")
 
 
 class Denials:
-    """Applies the denials of one institution's systems. `session` only reads, and `wallet` is already open."""
+    """Applies the denials of one institution's systems. `session` only reads, and `wallet` is already open.
+
+    Once the members have chosen a default for sharing, a blanket denial becomes the patient's refusal instead, and a
+    permit for everybody's treatment becomes her agreement.
+    """
 
     def __init__(self, session: Session, database: Database, wallet: Wallet | None = None) -> None:
         self._session = session
         self._database = database
         self._open_wallet = wallet
+        self._choices = SentChoices(session, database)
 
     async def check(self, patient: bytes | None, resource: Mapping[str, Any]) -> None:
         """Raise Refused if `apply` is bound to fail. A new patient is None."""
         session = self._session
+        if (choice := await self._choice_in(resource)) is not None:
+            if choice.decision == AGREED and patient and not await self._choices.holds(patient):
+                raise Refused(NOT_APPLIED, NOT_MANAGED)
+            return
         class_map = placeholder_class_map(session.chain_id, patient or bytes(ID_BYTES))
         draft = await asyncio.to_thread(read_denial, resource, class_map, session.clock_ms)
         for account in await asyncio.to_thread(self._merged_accounts, patient) if patient else ():
@@ -62,12 +75,16 @@ class Denials:
             if await session.state(IDENTITIES, actor) is None and await session.state(TEAMS, actor) is None:
                 raise Refused(NOT_APPLIED, f"the recipient {actor.hex()} is not on the ledger")
 
-    async def apply(self, patient: bytes, resource: Mapping[str, Any]) -> None:
+    async def apply(self, patient: bytes, resource: Mapping[str, Any], source: str = "FHIR Consent") -> None:
         """Apply a denial to an account, its merged accounts and the linked ones managed here. This is idempotent.
 
         Raises:
             Refused: The first account's error, after the other accounts have been tried.
         """
+        if (choice := await self._choice_in(resource)) is not None:
+            if reason := await self._record_choice(patient, choice, source):
+                raise Refused(NOT_APPLIED, reason)
+            return
         merged_accounts = await asyncio.to_thread(self._merged_accounts, patient)
         accounts, refusals = list(merged_accounts), []
         for account in accounts:
@@ -93,6 +110,9 @@ class Denials:
         """Apply an imported Consent's choice, or open a review item and return its message. An outage is raised."""
         reason = review_reason(resource)
         try:
+            if (choice := await self._choice_in(resource)) is not None:
+                reason = await self._record_choice(patient, choice, source)
+                return [f"The patient's choice about sharing was not applied: {reason}."] if reason else []
             if is_denial(resource):
                 await self.apply(patient, resource)
         except Refused as refusal:
@@ -104,6 +124,20 @@ class Denials:
         finding = not_applied(patient, resource, source, reason)
         await self.hold(finding)
         return [finding.message]
+
+    async def _choice_in(self, resource: Mapping[str, Any]) -> StatedChoice | None:
+        """Return the choice that a Consent becomes, or None. Raises ConsentRefused for a denial that is unclear."""
+        choice = await self._choices.choice_in(resource)
+        if choice is not None and is_denial(resource):
+            class_map = placeholder_class_map(self._session.chain_id, bytes(ID_BYTES))
+            await asyncio.to_thread(read_denial, resource, class_map, self._session.clock_ms)
+        return choice
+
+    async def _record_choice(self, patient: bytes, choice: StatedChoice, source: str) -> str:
+        """Record a choice in a patient's merged accounts, and return the first reason why it is not in force."""
+        accounts = await asyncio.to_thread(self._merged_accounts, patient)
+        reasons = [await self._choices.record(account, choice, source) for account in accounts]
+        return next(filter(None, reasons), "")
 
     async def review_merge(self, survivor: bytes, merge_number: int) -> None:
         """Open a review item if a patient's merged accounts have different denials, or if the node cannot tell."""
@@ -214,6 +248,17 @@ def managed_wallet(database: Database, account: bytes) -> Wallet | None:
             raise
         return None
     return None if wallet is None or wallet.role == CLAIMED else wallet
+
+
+def can_apply_opt_out(database: Database, account: bytes) -> bool:
+    """Return whether the institution manages an account's wallet, or can record its refusal. This blocks."""
+    if managed_wallet(database, account) is not None:
+        return True
+    database.prepare(EXCHANGE_SCHEMA)
+    with database.read() as transaction:
+        registration = registrations.find(transaction, account)
+    # The gateway gives a registration an outcome only after the members' vote.
+    return registration is not None and registration.outcome != "waiting"
 
 
 def not_applied(patient: bytes, resource: Mapping[str, Any], source: str, reason: str) -> Finding:

@@ -439,6 +439,8 @@ class Intake:
     ) -> FileImportResult:
         lacks_basis = False
         consent_notes: list[str] = []
+        if run is None and isinstance(self._accounts, ExternalAccount):
+            consent_notes += await asyncio.to_thread(self._second_account_notes, owner, patient)
 
         async def open_and_notify() -> ClassMap | None:
             class_map = await open_account()
@@ -504,6 +506,15 @@ class Intake:
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
         )
+
+    def _second_account_notes(self, owner: MatchedPatient, patient: bytes) -> list[str]:
+        """Warn if the operator has named an account, and the record number already has another. This blocks."""
+        accounts = {person.identity for person in self._journal.known_by(owner.patient.person)} - {patient}
+        return [
+            f"this record number also has the account {account.hex()}: join them with `consilium merges create`"
+            for account in sorted(accounts)
+            if len(self._journal.one_per_patient({account, patient})) > 1
+        ]
 
     async def _apply_denials(self, file: ValidatedFile, patient: bytes, wallet: Wallet | None) -> list[str]:
         """Apply the denials among a file's Consents, and return a warning for each choice that needs review."""

@@ -19,6 +19,7 @@ from consilium.appkit.cli.signing import Made, committed, person, signed
 from consilium.cli.consent.conditions import custodian_clients, report_undelivered
 from consilium.cli.consent.options import CategoryWallet, CheckOption
 from consilium.cli.context.nodes import Target
+from consilium.cli.sharing.consent_files import imported_choice
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.crypto.obligations import open_conditions
 from consilium.client.operations.consent import consent as consenting
@@ -132,6 +133,9 @@ async def import_(
     The patient or a representative signs it. Before signing, the command describes the consent in sentences and
     lists anything that it had to reinterpret. If --node is a folder, its institution stores the file as an
     encrypted record. If an identical consent is already in force, nothing new is granted.
+
+    If the members have chosen a default for sharing, a denial of everything becomes the patient's refusal, and a permit
+    for everybody's treatment becomes her agreement.
     """
     raw = files.read_bounded(file, CONSENT_BYTES_MAX)
     resource = consent_from_json(raw)
@@ -156,6 +160,9 @@ async def import_(
     )
     notes += draft.notes
     json_output: dict[str, Any] = {"patient": patient_id.hex(), "says": description, "notes": notes}
+    choice_answer = await imported_choice(session, chosen, resource, patient_id, file.name, is_check=check)
+    if choice_answer is not None:
+        return choice_answer
     if check:
         return Answer(json_output, "\n".join([*description, *notes]))
     for sentence in (*description, *notes):

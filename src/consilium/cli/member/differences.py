@@ -9,7 +9,17 @@ from consilium.cli.gateway.database import require_in_backup
 from consilium.cli.member.member_file import Member, read_member
 from consilium.cli.member.record import read_record
 from consilium.cli.member.run import Outcome, Run
-from consilium.cli.member.steps import backups, clients, folder, gateways, keys, network, staff, tables
+from consilium.cli.member.steps import (
+    backups,
+    clients,
+    folder,
+    gateways,
+    keys,
+    network,
+    staff,
+    tables,
+    tag_key,
+)
 
 
 def plan(member: Member, *, prunes: bool = False) -> Outcome:
@@ -64,5 +74,6 @@ def _run_steps(member: Member, outcome: Outcome, *, is_dry: bool, prunes: bool) 
             require_in_backup(run.database)
         keys.update_keys(run)
         network.compare_terms(run, network_files)
+        tag_key.set_up_tag_key(run)
         gateways.update_gateways(run)
         backups.take_backup(run)

@@ -230,7 +230,9 @@ async def _save_and_record(
     }
     if link_document.lacks is not None:
         message = f"signed; the link lacks {link_document.lacks}: send {link_path} to the other party"
-    elif len(recorded_in) == 2:
+    elif len(recorded_in) == 2 or await CertifiedState(session.rpc).judge(
+        lambda state: document.is_active(state, link_document)
+    ):
         message = "the two accounts are linked"
     else:
         remaining_accounts = [

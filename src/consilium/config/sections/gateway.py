@@ -40,6 +40,10 @@ class Hl7Sender(Section, frozen=True):
             max_length=16, description='The values that withdraw sharing, such as "CON-11=X" or "PD1-12=Y".'
         ),
     ] = []
+    opt_in_when: Annotated[
+        list[Annotated[str, Meta(pattern=r"^[A-Z][A-Z0-9]{2}-[1-9][0-9]?(\.[1-9][0-9]?)?=\S.{0,63}$")]],
+        Meta(max_length=16, description='The values that agree to sharing, such as "CON-11=A".'),
+    ] = []
     sharing_consent_type: Annotated[
         str, Meta(max_length=64, description="The code in CON-2 of a consent to sharing. Empty: 001.")
     ] = ""

@@ -40,6 +40,7 @@ from consilium.gateway.rest.bundles import declare_entry
 from consilium.gateway.rest.parameters import read_parameters, require_known
 from consilium.gateway.rest.responses import JSON, attachment, body_of, encode, fhir_response, read_resource
 from consilium.gateway.search import routes as searching
+from consilium.gateway.writes import opt_outs
 from consilium.gateway.writes.requests import Writer, WriteRequest
 from consilium.ingest.consent.choices import is_denial
 from consilium.ledger.errors import Refused
@@ -115,7 +116,10 @@ class _ConsentHandlers:
     async def propose(self, request: web.Request) -> web.StreamResponse:
         requester = await self._authenticate(request, "c", "Consent")
         resource = await read_resource(request)
-        if isinstance(resource, dict) and is_denial(resource):
+        if isinstance(resource, dict) and (
+            is_denial(resource)
+            or (await opt_outs.is_agreement(requester, resource) and opt_outs.may_apply(requester))
+        ):
             return await self._deny(request, requester, resource)
         proposal = await self._drafts.propose(requester.session, await body_of(request), base_of(request))
         if not covers_patient(requester, proposal.patient):
@@ -129,10 +133,11 @@ class _ConsentHandlers:
     async def _deny(
         self, request: web.Request, requester: FhirRequester, resource: dict[str, Any]
     ) -> web.StreamResponse:
-        """Write an active denial to the chart, which applies it."""
+        """Write an active denial or agreement to the chart, which applies it."""
         base = base_of(request)
         resource = drafts.with_relative_references(resource, f"{base}/")
-        if any(provision.keys() - {"type", "period"} for provision in parts(resource.get("provision"))):
+        provisions = parts(resource.get("provision"))
+        if is_denial(resource) and any(provision.keys() - {"type", "period"} for provision in provisions):
             # The remaining readers must not learn whom or what the patient has excluded.
             meta = next(iter(parts(resource.get("meta"))), {})
             resource["meta"] = {**meta, "security": [*parts(meta.get("security")), _RESTRICTED]}

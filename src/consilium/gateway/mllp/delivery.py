@@ -16,6 +16,7 @@ from consilium.gateway.mllp.header import Header
 from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds
 from consilium.ingest import denials
+from consilium.ingest.consent.choices import is_denial
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import find_accounts
 from consilium.ingest.matching.patient_matching import OperatorChoice
@@ -146,9 +147,10 @@ class MessageDelivery:
             denials.not_applied(patient, json.loads(change.resource), SOURCE, denials.NOT_MANAGED)
             for change in effects.changes
             if change.resource and change.reference.startswith("Consent/")
+            if is_denial(json.loads(change.resource))
             for batch in batches
             for patient in batch.patients
-            if await asyncio.to_thread(denials.managed_wallet, self._active_records.database, patient) is None
+            if not await asyncio.to_thread(denials.can_apply_opt_out, self._active_records.database, patient)
         ]
 
     async def _only_renumbers(self, part: ParsedMessage, effects: MessageEffects) -> bool:

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from consilium.client.operations.consent import sharing
+from consilium.contracts.people.choices import AGREED
 from consilium.contracts.records.records import PATIENTS
 from consilium.database import Database
 from consilium.gateway.core.requester import FhirRequester
@@ -15,7 +17,7 @@ from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.writes.errors import INVALID
 from consilium.gateway.writes.requests import WriteResult
 from consilium.gateway.writes.steps import Step
-from consilium.ingest.consent.choices import is_denial
+from consilium.ingest.consent.choices import is_denial, stated_choice
 from consilium.ingest.denials import NOT_APPLIED, Denials
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
@@ -26,13 +28,26 @@ LEDGER_WAIT_S: Final = 10.0
 
 async def require_applicable(requester: FhirRequester, database: Database, steps: Sequence[Step]) -> None:
     """Raise Refused `consent.not_applied` if a write has a denial that would have no effect."""
-    token = requester.scopes.token if isinstance(requester.scopes, RoleScopes) else requester.scopes
     for step in steps:
-        if is_denial(resource := step.request.value or step.value):
-            # Every app gets `Consent.c` by default, which only lets it propose.
-            if not (requester.is_service or token.may("d", "Consent") or token.may("c", "Patient")):
-                raise HttpError(NOT_APPLIED, "an app needs the scope Consent.cd to apply a denial", INVALID)
+        resource = step.request.value or step.value
+        if is_denial(resource) or await is_agreement(requester, resource):
+            if not may_apply(requester):
+                subject = "a denial" if is_denial(resource) else "an agreement"
+                raise HttpError(NOT_APPLIED, f"an app needs the scope Consent.cd to apply {subject}", INVALID)
             await _completes(Denials(requester.session, database).check(step.patient, resource))
+
+
+def may_apply(requester: FhirRequester) -> bool:
+    """Return whether a requester's Consents take effect. Every app gets `Consent.c`, which only lets it propose."""
+    token = requester.scopes.token if isinstance(requester.scopes, RoleScopes) else requester.scopes
+    return requester.is_service or token.may("d", "Consent") or token.may("c", "Patient")
+
+
+async def is_agreement(requester: FhirRequester, resource: Mapping[str, Any]) -> bool:
+    """Return whether a Consent becomes an agreement to sharing. Raises Refused `rpc.*` if the node cannot tell."""
+    choice = stated_choice(resource, requester.session.clock_ms)
+    is_permit = choice is not None and choice.decision == AGREED
+    return is_permit and await sharing.rule(requester.session) is not None
 
 
 async def confirmed(
@@ -43,7 +58,7 @@ async def confirmed(
     result: WriteResult,
 ) -> WriteResult:
     """Apply a stored denial ahead of the queue, which may be long and ignores a repeated request."""
-    if not is_denial(resource):
+    if not is_denial(resource) and not await is_agreement(requester, resource):
         return result
     if result.entry is None:
         raise HttpError(NOT_APPLIED, "the Consent names no patient", INVALID)

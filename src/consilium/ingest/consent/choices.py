@@ -3,24 +3,70 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.access.consent import DENY
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.kernel.purposes import PARENT, PURPOSES
 from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE
-from consilium.formats import strict
+from consilium.contracts.people.choices import AGREED, REFUSED, Decision
+from consilium.formats import dates, strict
 from consilium.formats.clinical.directives import is_directive
 from consilium.formats.fhir.values import code, parts, text
 from consilium.ingest.consent.actors import identities_in
 from consilium.ingest.consent.fhir_import import Draft, Known, read_consent
-from consilium.ingest.consent.terminology import ACT_REASON, RESEARCH, ConsentRefused
+from consilium.ingest.consent.terminology import ACT_REASON, RECORD_CLASS, RESEARCH, ConsentRefused
 
 _SHARING_PURPOSES: Final = sorted({*PURPOSES} - {*PARENT, REPRESENTATIVE_PURPOSE})
 """Every top-level purpose except the patient's own request, under which her guardians and apps read."""
 _READING_ACTIONS: Final = frozenset({"access", "disclose"})
+LASTING_MS_MIN: Final = 50 * 365 * DAY_MS
+"""A choice has no end, so a Consent that ends sooner than this cannot become one."""
+CLOCK_SKEW_MS_MAX: Final = 300_000
+
+
+class StatedChoice(NamedTuple):
+    """A Consent's agreement to sharing or refusal of it. `chosen_ms` is None if the Consent has no usable date."""
+
+    decision: Decision
+    chosen_ms: int | None
+    reference: str = ""
+
+
+def stated_choice(resource: Mapping[str, Any], now_ms: int) -> StatedChoice | None:
+    """Return the choice of a Consent that refuses all sharing, or that permits everybody to treat the patient.
+
+    The result is None if the Consent says more than a choice can, for example by naming a reader or an early end.
+    """
+    provisions = _provisions(resource)
+    if _status(resource) != "active" or RESEARCH in _scopes(resource) or len(provisions) > 1:
+        return None
+    root = dict(next(iter(provisions), {}))
+    if (actions := code(root.get("action"))) and actions <= _READING_ACTIONS:
+        del root["action"]
+    limits = root.keys() - {"id", "type", "period"}
+    decision: Decision
+    if is_denial(resource) and not limits:
+        decision = REFUSED
+    elif limits <= {"purpose", "securityLabel"} and _permits_treatment(resource, root):
+        decision = AGREED
+    else:
+        return None
+    period = next(iter(parts(root.get("period"))), {})
+    try:
+        start_ms, end_ms = _start_ms(period.get("start")), _start_ms(period.get("end"))
+        chosen_ms = _start_ms(resource.get("dateTime")) or start_ms
+    except (ValueError, OverflowError):
+        return None
+    latest_ms = now_ms + CLOCK_SKEW_MS_MAX
+    if (start_ms or 0) > latest_ms or (end_ms is not None and end_ms < now_ms + LASTING_MS_MIN):
+        return None
+    is_dated = chosen_ms is not None and 0 < chosen_ms <= latest_ms
+    return StatedChoice(decision, chosen_ms if is_dated else None, text(resource.get("id")))
 
 
 def is_denial(resource: Mapping[str, Any]) -> bool:
@@ -80,6 +126,27 @@ def read_denial(
         for provision in draft.provisions
     )
     return draft._replace(provisions=tuple(provisions))
+
+
+def _permits_treatment(resource: Mapping[str, Any], root: Mapping[str, Any]) -> bool:
+    """Return whether a Consent permits treatment on the general category, and depends on nothing else."""
+    purposes = {text(coding.get("code")) for coding in parts(root.get("purpose"))}
+    labels = {
+        (text(label.get("system")), text(label.get("code"))) for label in parts(root.get("securityLabel"))
+    }
+    return (
+        _folded(root.get("type")) == "permit"
+        and not _restricts(resource)
+        and purposes == {"TREAT"}
+        and labels <= {(RECORD_CLASS, GENERAL)}
+        and not resource.keys() & {"policy", "implicitRules", "modifierExtension", "extension"}
+        and all(check.get("verified") is True for check in parts(resource.get("verification")))
+    )
+
+
+def _start_ms(value: Any) -> int | None:
+    """Return a time, or the start of a day in the institution's zone. Raises ValueError."""
+    return None if value is None else dates.to_ms(dates.parse(text(value)).start, strict.date_zone())
 
 
 def _status(resource: Mapping[str, Any]) -> str:

@@ -14,15 +14,17 @@ from msgspec.structs import replace
 
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
-from consilium.database.exchange import registrations
+from consilium.database import care_relationships, following
+from consilium.database.exchange import registrations, work
 from consilium.database.exchange.registrations import Registration
 from consilium.database.exchange.schema import SCHEMA
 from consilium.ingest.matching.exchange_events import VISIT_TYPES
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.reconciliation import own_lines, read_own_record
+from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines, read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
 
+ACCOUNTS_PER_TRANSACTION: Final = 500
 VERSIONS_MAX: Final = 8
 """The number of a Patient's newest versions that are decrypted."""
 _NOTED_TYPES: Final = frozenset({"Patient", *VISIT_TYPES, "CarePlan", "MedicationRequest", "ServiceRequest"})
@@ -51,7 +53,7 @@ async def load_registration(session: Session, journal: IntakeJournal, account: b
     known = await database.query(find) or Registration(account)
     if known.is_loaded:
         return known
-    histories = await asyncio.to_thread(_histories, journal, account)
+    histories = await asyncio.to_thread(_histories, await _fingerprints(session, journal, account))
     is_sensitive_by_record = await _sensitivity(session, account) if histories else {}
     patient_versions = await _patient_versions(session, known, histories, is_sensitive_by_record)
     care = [
@@ -85,9 +87,65 @@ async def load_registration(session: Session, journal: IntakeJournal, account: b
     return await database.write_grouped(store)
 
 
-def _histories(journal: IntakeJournal, account: bytes) -> list[list[RecordFingerprint]]:
+def unindexed_accounts(journal: IntakeJournal) -> list[bytes]:
+    """Return the accounts that `queue_registration` has yet to handle, or that still wait. This blocks."""
+    accounts, unindexed = journal.accounts(), []
+    for start in range(0, len(accounts), ACCOUNTS_PER_TRANSACTION):
+        with journal.database.read() as transaction:
+            for account in accounts[start : start + ACCOUNTS_PER_TRANSACTION]:
+                registration = registrations.find(transaction, account)
+                if registration is None or not registration.is_loaded or registration.outcome == "waiting":
+                    unindexed.append(account)
+    return unindexed
+
+
+async def queue_registration(session: Session, journal: IntakeJournal, account: bytes) -> None:
+    """Load an existing patient's registration, and queue it behind live work. Raises as `load_registration`.
+
+    Only an inpatient, a booked patient or a followed one is searched for now.
+    """
+    if await load_registration(session, journal, account) is None:
+        return
+    database, now_ms = journal.database, session.clock_ms
+
+    def queue() -> None:
+        with database.write() as transaction:
+            are_sensitive = [
+                relationship.is_sensitive
+                for relationship in care_relationships.of_patients(transaction, [account], now_ms)[account]
+                if relationship.kind in ("admission", "booking")
+                and relationship.finished_ms is None
+                and any(now_ms < period.until_ms for period in relationship.periods)
+            ]
+            is_followed = bool(following.followers_of(transaction, [account], now_ms))
+
+            def searched(stored: Registration) -> Registration:
+                if stored.round or not (are_sensitive or is_followed):
+                    return stored
+                is_sensitive = stored.is_hidden or (bool(are_sensitive) and all(are_sensitive))
+                return registrations.with_search(stored, now_ms, is_sensitive=is_sensitive)
+
+            registrations.change(transaction, account, searched)
+            work.request(transaction, account, now_ms)
+
+    await database.write_grouped(queue)
+
+
+async def _fingerprints(session: Session, journal: IntakeJournal, account: bytes) -> list[RecordFingerprint]:
+    """Return a chart's fingerprints. Those of an early release have no type, so this computes them again."""
+    fingerprints = await journal.database.query(journal.recorded, account)
+    stored_by_record = {fingerprint.record: fingerprint for fingerprint in fingerprints if fingerprint.record}
+    if all(fingerprint.kind for fingerprint in stored_by_record.values()):
+        return fingerprints
+    missing = await fingerprint_records(session, account, await own_lines(session, account), stored_by_record)
+    new_by_record = {fingerprint.record: fingerprint for _, fingerprint in missing}
+    completed = [new_by_record.pop(fingerprint.record, fingerprint) for fingerprint in fingerprints]
+    return [*completed, *new_by_record.values()]
+
+
+def _histories(fingerprints: Sequence[RecordFingerprint]) -> list[list[RecordFingerprint]]:
     """Return the versions of each Patient, visit and order that has not been withdrawn. This blocks."""
-    resources = RecordIndex(journal.recorded(account)).resources
+    resources = RecordIndex(fingerprints).resources
     histories = ([version for version in versions if version.record] for versions in resources)
     return [
         versions

@@ -26,6 +26,7 @@ class SenderProfile:
         holds_unsupported_types: Whether the MLLP listener accepts a message of an unsupported type.
         opt_out_when: The field values that withdraw sharing, such as `PD1-12=Y`.
         sharing_consent_type: The sender's own code in CON-2 for a consent to sharing, or an empty string.
+        opt_in_when: The field values that agree to sharing, such as `CON-11=A`.
     """
 
     time_zone: ZoneInfo | None = None
@@ -37,6 +38,7 @@ class SenderProfile:
     holds_unsupported_types: bool = False
     opt_out_when: tuple[str, ...] = ()
     sharing_consent_type: str = ""
+    opt_in_when: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,7 @@ class SenderProfiles:
             _first([sender.unsupported_types for sender in matching_profiles]) == "hold",
             next((tuple(sender.opt_out_when) for sender in matching_profiles if sender.opt_out_when), ()),
             _first([sender.sharing_consent_type for sender in matching_profiles]),
+            next((tuple(sender.opt_in_when) for sender in matching_profiles if sender.opt_in_when), ()),
         )
 
 
