@@ -167,7 +167,7 @@ def combine(deals: Sequence[Deal], is_authorised_signer: Callable[[bytes, bytes]
     if len(frozenset(dealer_ids)) != len(dealer_ids):
         raise Refused("patients.bad_deal", "one institution has two key contributions")
     for deal in deals:
-        _verify_deal(deal, is_authorised_signer)
+        verify_deal(deal, is_authorised_signer)
     required_count = len(key_plan.members) if key_plan.previous is None else key_plan.previous.threshold
     if len(deals) < required_count:
         raise Refused(
@@ -206,7 +206,8 @@ def share_of(
     return share
 
 
-def _verify_deal(deal: Deal, is_authorised_signer: Callable[[bytes, bytes], bool]) -> None:
+def verify_deal(deal: Deal, is_authorised_signer: Callable[[bytes, bytes], bool]) -> None:
+    """Check one contribution's form and signature. Raises Refused `patients.bad_deal`."""
     key_plan, dealer_hex = deal.plan, deal.dealer.hex()
     is_complete = len(deal.commitments) == key_plan.threshold and len(deal.parcels) == len(key_plan.members)
     if deal.version != DEAL_VERSION or not is_complete or deal.dealer not in dealers(key_plan):

@@ -23,6 +23,8 @@ from consilium.ledger.crypto import Digest, SigningKey, Tag
 SEALED_PATIENT_BYTES: Final = 56
 """The size of an encrypted patient id: a 24-byte nonce, the 16-byte id and the authentication tag."""
 CARD_CHARS_MAX: Final = 256
+DISCOVERY_CALL: Final = "discovery.call"
+CALL_BYTES_MAX: Final = 10 * 1024
 
 Agreed = Literal["patient", "representative"]
 """Who agreed that the patient may be found by national identifier."""
@@ -86,6 +88,12 @@ class CardValue(msgspec.Struct, frozen=True):
     """The result of `patients.take`: the patient card stored under a one-time key, or None."""
 
     card: CardText | None
+
+
+class CallResult(msgspec.Struct, frozen=True):
+    """The result of `discovery.call`, which `client.discovery.messages` describes."""
+
+    answer: bytes
 
 
 class CountValue(msgspec.Struct, frozen=True):
