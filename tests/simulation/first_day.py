@@ -117,8 +117,11 @@ class Region:
         return [choice and choice.decision for choice in choices]
 
     async def allergies(self, hospital, patient):
-        path = f"/fhir/AllergyIntolerance?patient={self.account(hospital, patient).hex()}"
-        reply = await self.world.http(f"{hospital}-doctor").get(path)
+        return await self.allergies_in(hospital, self.account(hospital, patient).hex())
+
+    async def allergies_in(self, hospital, account_hex, purpose="TREAT"):
+        path = f"/fhir/AllergyIntolerance?patient={account_hex}"
+        reply = await self.world.http(f"{hospital}-doctor").get(path, headers={"Purpose-Of-Use": purpose})
         resources = [entry["resource"] for entry in reply.accepted().json.get("entry", ())]
         return sorted(one["code"]["text"] for one in resources if one["resourceType"] == "AllergyIntolerance")
 
@@ -130,6 +133,28 @@ class Region:
 
     async def inbox(self, hospital):
         return (await self.world.http(f"{hospital}-doctor").get("/staff/inbox?limit=100")).accepted().text
+
+    async def search_in_emergency(self, hospital, **body):
+        await self.world.once(people.license_practitioner, f"{hospital}-doctor")
+        reply = await self.world.http(f"{hospital}-doctor").post("/staff/emergency/_search", body)
+        return reply.accepted().json
+
+    async def declare(self, hospital, accounts):
+        doctors = f"{hospital}-doctor", f"{SOUTH}-doctor"
+        licence, second_licence = [await self.world.once(people.license_practitioner, one) for one in doctors]
+        session, second = self.world.session(doctors[0]), self.world.wallets[doctors[1]]
+        for account in map(bytes.fromhex, accounts):
+            until_ms = session.clock_ms + 3_000_000
+            await sdk.emergency.declare(
+                session,
+                account,
+                "danger-to-life",
+                licence,
+                until_ms,
+                second=second,
+                second_credential=second_licence,
+            )
+        await self.world.settle()
 
     async def pass_days(self, days):
         for _ in range(0, days, 5):
@@ -165,6 +190,70 @@ async def an_agreement_reaches_a_hospital_that_registers_her_later(region):
     await region.choose(SOUTH, noreen, "agreed")
     await region.admit(noreen, North="")
     assert await region.allergies(NORTH, noreen) == ["Penicillin"]
+
+
+def card_of(patient, **changes):
+    born = f"{patient.born[:4]}-{patient.born[4:6]}-{patient.born[6:]}"
+    return {
+        "given": patient.given,
+        "family": patient.family,
+        "birth_date": born,
+        "number": patient.number,
+    } | changes
+
+
+async def an_emergency_doctor_gets_all_accounts_of_a_patient_who_was_never_asked(region):
+    ruth, twin = Patient("Ruth", "Abernathy", "19440317"), Patient("Rhea", "Abernathy", "19440317")
+    await region.send(SOUTH, twin, allergy="Aspirin")
+    await region.admit(ruth, South="Penicillin", East="Latex")
+    await region.choose(EAST, ruth, "refused")
+    accounts = {region.account(hospital, ruth).hex() for hospital in (SOUTH, EAST)}
+    found = await region.search_in_emergency(NORTH, card=card_of(ruth, given="RUTH "))
+    person = found["person"]
+    assert (person["name"], person["born"], {*person["accounts"]}) == (
+        "Ruth Abernathy",
+        "1944-03-17",
+        accounts,
+    )
+    assert (found["doubtful"], found["not_searched"]) == ([], [])
+    await region.declare(NORTH, person["accounts"])
+    assert await region.allergies_in(NORTH, person["accounts"][0], "BTG") == ["Latex", "Penicillin"]
+    with region.database(SOUTH) as database:
+        logs = [Directory(database).lines(region.account(SOUTH, one)) for one in (ruth, twin)]
+    assert [[entry.asker for entry in log] for log in logs] == [[region.world.identity("North-doctor")], []]
+
+    await region.admit(ruth, North="")
+    own_account = region.account(NORTH, ruth).hex()
+    person = (await region.search_in_emergency(NORTH, patient=own_account))["person"]
+    assert (person["accounts"][0], {*person["accounts"][1:]}) == (own_account, accounts)
+    assert await region.allergies_in(NORTH, own_account, "BTG") == ["Latex", "Penicillin"]
+    assert await region.allergies(NORTH, ruth) == []
+
+
+async def an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences(region):
+    nadia = Patient("Nadia", "Wexford", "19590928")
+    await region.admit(nadia, South="Penicillin", East="Latex")
+    found = await region.search_in_emergency(NORTH, card=card_of(nadia, number=""))
+    assert (found["person"], [one["name"] for one in found["doubtful"]]) == (None, ["Nadia Wexford"] * 2)
+    accounts = [account for one in found["doubtful"] for account in one["accounts"]]
+    await region.declare(NORTH, accounts)
+    assert len(await region.allergies_in(NORTH, accounts[0], "BTG")) == 1
+
+    doctor = region.world.identity("East-doctor")
+    await sdk.consent.grant(
+        region.own_session(SOUTH, nadia), doctor, ["TREAT"], not_after_ms=sdk.consent.FOREVER, effect="deny"
+    )
+    await region.wait()
+    assert (await region.search_in_emergency(EAST, card=card_of(nadia)))["person"] is None
+
+    await region.member(EAST).stop()
+    found = await region.search_in_emergency(NORTH, card=card_of(nadia))
+    assert (len(found["person"]["accounts"]), found["not_searched"]) == (1, [EAST])
+    await region.world.network.heal()
+    await sdk.preferences.set_preferences(region.own_session(EAST, nadia), emergency_deny=True)
+    await region.wait()
+    found = await region.search_in_emergency(NORTH, card=card_of(nadia))
+    assert (found["person"], found["doubtful"], found["is_refused"]) == (None, [], True)
 
 
 async def an_admission_finds_the_outside_allergy_within_ten_seconds(region):
@@ -281,6 +370,8 @@ SCENARIOS = {
     "opt-in": (
         one_agreement_shows_both_other_hospitals_and_one_refusal_ends_it,
         an_agreement_reaches_a_hospital_that_registers_her_later,
+        an_emergency_doctor_gets_all_accounts_of_a_patient_who_was_never_asked,
+        an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
     ),
     "opt-out": (
         an_admission_finds_the_outside_allergy_within_ten_seconds,

@@ -20,8 +20,8 @@ const HOUR_MS = 3_600_000;
 
 /**
  * A declaration by `sender` that waits for the second person, in hexadecimal, as the ledger writes it.
- * @typedef {{sender: string, body: string}} Draft
- * @typedef {{credential: string, identity: string, key: string, signature: string}} Second
+ * @typedef {{sender: string, body: string, other_bodies?: string[]}} Draft
+ * @typedef {{credential: string, identity: string, key: string, signature: string, other_signatures?: string[]}} Second
  */
 
 /**
@@ -43,14 +43,16 @@ export async function licenceOf(session, subject, key = null) {
 
 /**
  * What the first person begins: an hour, or as long as the network lets an emergency last.
- * @param {import("./session.js").Session} session @param {string} patient @param {string} reason @returns {Promise<Draft>}
+ * @param {import("./session.js").Session} session @param {string} patient @param {string} reason
+ * @param {string[]} [otherAccounts] The same patient's accounts at other providers. @returns {Promise<Draft>}
  */
-export async function drafted(session, patient, reason) {
+export async function drafted(session, patient, reason, otherAccounts = []) {
   const [credential, settled] = await Promise.all([licenceOf(session, session.identity), session.stateAt("settings")]);
   const longest = Number(settled.value?.glass_ms_max ?? HOUR_MS);
   const body = { glass: newId(), patient, reason, credential, not_after: settled.timeMs + Math.min(HOUR_MS, longest),
     second_credential: null, second: null };
-  return { sender: session.identity, body: toHex(encode("Declare", body)) };
+  const others = otherAccounts.map((account) => toHex(encode("Declare", { ...body, glass: newId(), patient: account })));
+  return { sender: session.identity, body: toHex(encode("Declare", body)), ...(others.length ? { other_bodies: others } : {}) };
 }
 
 /**
@@ -73,9 +75,11 @@ export const declared = ({ body }) => decode("Declare", fromHex(body));
 export async function countersigned(session, draft, wallet) {
   require(wallet.identity !== draft.sender, "attestation.not_independent", "the same person");
   const credential = await licenceOf(session, wallet.identity, wallet.signingKey);
-  const body = encode("Declare", { ...declared(draft), second_credential: credential, second: null });
-  const digest = tagged("consilium/attestation/1", packed([fromHex(session.chainId), fromHex(draft.sender), OPERATION, body]));
-  return { credential, identity: wallet.identity, key: wallet.signingKey, signature: toHex(wallet.sign(digest)) };
+  const [signature, ...others] = [draft.body, ...(draft.other_bodies ?? [])].map((hex) => {
+    const body = encode("Declare", { ...declared({ ...draft, body: hex }), second_credential: credential, second: null });
+    return toHex(wallet.sign(tagged("consilium/attestation/1", packed([fromHex(session.chainId), fromHex(draft.sender), OPERATION, body]))));
+  });
+  return { credential, identity: wallet.identity, key: wallet.signingKey, signature, ...(others.length ? { other_signatures: others } : {}) };
 }
 
 /**
@@ -92,6 +96,10 @@ export async function requireOwn(session, draft, wallet) {
  * Break the glass: the first person hands it in, in a session of their own wallet.
  * @param {import("./session.js").Session} session @param {Draft} draft @param {Second} second
  */
-export function declare(session, draft, { credential, identity, key, signature }) {
-  return session.act(OPERATION, { ...declared(draft), second_credential: credential, second: { identity, key, signature } });
+export async function declare(session, draft, { credential, identity, key, signature, other_signatures: otherSignatures = [] }) {
+  const submit = (/** @type {string} */ body, /** @type {string} */ signed) =>
+    session.act(OPERATION, { ...declared({ ...draft, body }), second_credential: credential, second: { identity, key, signature: signed } });
+  // The first account comes last, because the page that waits for it then checks the others and names any that failed.
+  await Promise.allSettled((draft.other_bodies ?? []).map((body, at) => submit(body, otherSignatures[at])));
+  return submit(draft.body, signature);
 }

@@ -19,8 +19,8 @@ export class Staffroom {
    * `patient` is what the first person calls the patient, where they know.
    * @param {import("./emergency.js").Draft} draft @param {string} [patient] @returns {Promise<{code: string, until_ms: number}>}
    */
-  declare({ body }, patient = "") {
-    return this.#fhir.post(`${this.#at}/declarations`, { body, patient: patient.slice(0, 200) });
+  declare({ body, other_bodies }, patient = "") {
+    return this.#fhir.post(`${this.#at}/declarations`, { body, other_bodies, patient: patient.slice(0, 200) });
   }
 
   /**

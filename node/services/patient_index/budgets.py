@@ -1,7 +1,7 @@
 """Limit the requests of each provider by its number of patients, because each request could test a guess.
 
 For example, a hospital with 100,000 patients gets 6,000 searches a day. In its first 90 days, it can also send 200,000
-in all, to index the patients that it already has.
+in all, to index the patients that it already has. Its emergencies have a reserve of 300 searches a day.
 """
 
 from __future__ import annotations
@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 PATIENTS_PER_DAILY_REQUEST: Final = 20
 BACKFILL_MS: Final = 90 * DAY_MS
 BACKFILL_REQUESTS_PER_PATIENT: Final = 2
+EMERGENCY_TAGS: Final = "emergency tags"
+EMERGENCY_SEARCHES: Final = "emergency searches"
+EMERGENCIES_PER_DAY: Final = 200
+PATIENTS_PER_DAILY_EMERGENCY: Final = 1_000
 RECOUNT_AFTER_MS: Final = 10 * 60 * 1_000
 
 
@@ -49,6 +53,11 @@ class Budgets:
             all(now_ms < row.day_ms + BACKFILL_MS for row in rows)
             and sum(row.requests for row in rows) < BACKFILL_REQUESTS_PER_PATIENT * patient_count
         )
+        if kind in (EMERGENCY_TAGS, EMERGENCY_SEARCHES):
+            daily_limit, is_backfill = (
+                EMERGENCIES_PER_DAY + patient_count // PATIENTS_PER_DAILY_EMERGENCY,
+                False,
+            )
         if used_today >= daily_limit and not is_backfill:
             self.needs_count |= self._counted_ms is None or self._counted_ms + RECOUNT_AFTER_MS <= now_ms
             raise Refused("patients.too_often", f"{used_today} requests today; the limit is {daily_limit}")

@@ -16,8 +16,8 @@ from consilium.client.rpc.patients import DISCOVERY_CALL
 from consilium.contracts.people import choices, identity
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.services.patient_index.api import SignedLookup
-from consilium.node.services.patient_index.budgets import Budgets
+from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
+from consilium.node.services.patient_index.budgets import EMERGENCY_SEARCHES, EMERGENCY_TAGS, Budgets
 from consilium.node.services.patient_index.key_file import OWN_DEAL_FILE, read_deals, write_deals
 from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.runtime.cache import BoundedCache
@@ -85,20 +85,22 @@ class ExchangeService:
                 self._take_deal(codec.decode(request.deal, Deal, DEAL_BYTES_MAX))
                 return None, False
             case messages.Evaluate():
+                kind = EMERGENCY_TAGS if request.is_emergency else "tags"
                 self._write(
-                    lambda transaction: self._budgets.spend(transaction, member, "tags", requests.clock())
+                    lambda transaction: self._budgets.spend(transaction, member, kind, requests.clock())
                 )
                 return self._index.evaluate(request.key_digest, request.points), False
         answer = self._write(
             lambda transaction: self._answer_about_patient(transaction, member, digest, request)
         )
-        return answer, isinstance(request, messages.Search)
+        return answer, isinstance(request, messages.Search | messages.EmergencySearch)
 
     def _answer_about_patient(
         self, transaction: DatabaseTransaction, member: bytes, digest: bytes, request: messages.Request
     ) -> object:
         from consilium.client.discovery import messages
         from consilium.database.exchange import announcements
+        from consilium.node.services.patient_index import emergency_searches
         from consilium.node.services.patient_index.provider_links import LinkRequests
         from consilium.node.services.patient_index.searches import Searcher
 
@@ -115,6 +117,11 @@ class ExchangeService:
                 return Searcher(transaction, state, wallet, requests.chain_id, member, digest, now_ms).answer(
                     request
                 )
+            case messages.EmergencySearch():
+                emergency_searches.require_clinician(state, request, member, now_ms)
+                self._budgets.spend(transaction, member, EMERGENCY_SEARCHES, now_ms)
+                entry = LookupLogEntry(now_ms, member, request.clinician)
+                return emergency_searches.answer(transaction, state, wallet.identity, request, digest, entry)
             case messages.Announce():
                 # Agreements must not use up the budget that a refusal needs.
                 self._budgets.spend(
@@ -130,12 +137,12 @@ class ExchangeService:
         return None
 
     def _write(self, work: Callable[[DatabaseTransaction], object]) -> object:
-        from consilium.database import people
+        from consilium.database import people, referrals
         from consilium.database.exchange import schema
         from consilium.node.services.patient_index import directory
 
         def run(database: Database) -> object:
-            for store in (schema, people, directory):
+            for store in (schema, people, referrals, directory):
                 database.prepare(store.SCHEMA)
             with database.write() as transaction:
                 return work(transaction)

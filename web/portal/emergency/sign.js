@@ -68,7 +68,8 @@ class Sign extends Page {
     const { patient, reason, not_after: until } = declared(this.waiting);
     return html`<dl>
         <dt>${t("sign.who")}</dt><dd>${name ? html`<b>${name}</b>, ` : nothing}<cs-name .session=${this.session} .id=${institution}></cs-name></dd>
-        <dt>${t("sign.whose")}</dt><dd>${called ? html`<b>${called}</b><br>` : nothing}<b class="digits">${short(patient)}</b><br><span class="soft">${t("sign.compare")}</span></dd>
+        <dt>${t("sign.whose")}</dt><dd>${called ? html`<b>${called}</b><br>` : nothing}<b class="digits">${short(patient)}</b><br><span class="soft">${t("sign.compare")}</span>
+          ${this.waiting.other_bodies?.length ? html`<br>${t("sign.others", { count: this.waiting.other_bodies.length })}` : nothing}</dd>
         <dt>${t("sign.why")}</dt><dd>${t(`glass.reason.${reason}`)}</dd>
         <dt>${t("sign.until")}</dt><dd>${moment(Number(until))}</dd>
       </dl>

@@ -1,10 +1,11 @@
 // Breaking the glass (`#/glass/PATIENT`): one press says why; a colleague signs on their own device; the chart opens by itself.
 
-import { html } from "lit";
+import { html, nothing } from "lit";
 import { PURPOSE, REASONS, declared, drafted, openUntil } from "../../client/emergency.js";
 import { Refused, isAway } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
 import { Staffroom } from "../../client/staffroom.js";
+import { accountsFound, omissions, searchFor } from "../emergency/search.ts";
 import { handIn, secondOf } from "../emergency/waiting.js";
 import "../emergency/words.js";
 import { moment, t } from "../parts/language.js";
@@ -19,7 +20,7 @@ const LOOK_MS = 1_000;
 const OVER = "staffroom.unknown_code";
 
 class Glass extends Page {
-  static properties = { draft: { state: true }, code: { state: true }, second: { state: true }, isSigning: { state: true }, busy: { state: true }, problem: { state: true } };
+  static properties = { draft: { state: true }, code: { state: true }, second: { state: true }, isSigning: { state: true }, busy: { state: true }, problem: { state: true }, unopened: { state: true } };
 
   constructor() {
     super();
@@ -42,6 +43,10 @@ class Glass extends Page {
     this.busy = false;
     /** @type {any} */
     this.problem = null;
+    /** @type {import("../emergency/search.ts").EmergencyResult | null} */
+    this.found = null;
+    /** Her other accounts for which the ledger has not accepted the emergency. @type {string[]} */
+    this.unopened = [];
   }
 
   get #patient() {
@@ -50,15 +55,19 @@ class Glass extends Page {
 
   async load() {
     this.room = new Staffroom(this.shift.fhir);
-    const [whose, preferences, until] = await Promise.all([known(this.shift, this.room, this.#patient),
-      this.session.state("preferences", this.#patient), openUntil(this.session, this.#patient)]);
-    [this.whose, this.isRefused, this.untilMs] = [whose, preferences?.emergency_deny ?? false, until];
+    if (!this.#patient) return;
+    const [whose, preferences, ...ends] = await Promise.all([known(this.shift, this.room, this.#patient),
+      this.session.state("preferences", this.#patient), ...accountsFound(this.shift, this.#patient).map((account) => openUntil(this.session, account))]);
+    [this.whose, this.isRefused, this.untilMs] = [whose, preferences?.emergency_deny ?? false, Math.min(...ends)];
   }
 
   async #begin(reason) {
     [this.busy, this.problem] = [true, null];
     try {
-      this.draft = await drafted(this.session, this.#patient, reason);
+      this.found = await searchFor(this.shift, this.#patient);
+      if (this.found.is_refused) return void ([this.isRefused, this.busy] = [true, false]);
+      this.whose = await known(this.shift, this.room, this.#patient);
+      this.draft = await drafted(this.session, this.#patient, reason, accountsFound(this.shift, this.#patient).slice(1));
       ({ code: this.code, until_ms: this.goodMs } = await this.room.declare(this.draft, this.whose.name));
       const { code } = this;
       this.updateComplete.then(() => /** @type {HTMLElement | null} */ (this.querySelector("h2[tabindex]"))?.focus()); // the button is gone
@@ -81,7 +90,10 @@ class Glass extends Page {
     [this.name, this.second] = [colleague?.name ?? "", second.identity];
     while (!isOver()) {
       if (await this.#isDeclared(code)) {
-        location.hash = `#/chart/${this.#patient}/${PURPOSE}`;
+        const others = (this.draft.other_bodies ?? []).map((body) => declared({ ...this.draft, body }));
+        const entries = await Promise.all(others.map(({ glass }) => this.session.state("glass", glass).catch(() => null)));
+        this.unopened = others.filter((_, at) => !entries[at]).map(({ patient }) => patient);
+        if (!this.unopened.length) location.hash = `#/chart/${this.#patient}/${PURPOSE}`;
         return;
       }
       await pause(LOOK_MS);
@@ -101,11 +113,19 @@ class Glass extends Page {
   }
 
   view() {
-    return html`${banner(this.whose)}${this.#step()}`;
+    const card = html`<cs-emergency-search .shift=${this.shift} .expected=${this.#patient} @chosen=${() => this.#patient && this.reload()}></cs-emergency-search>`;
+    if (!this.#patient) return card;
+    const needsCard = !this.code && !this.isRefused && !this.untilMs;
+    return html`${banner(this.whose)}${this.#step()}${needsCard ? html`<details ?open=${!this.whose.name}><summary>${t("glass.card.use")}</summary>${card}</details>` : nothing}`;
   }
 
   #step() {
     if (this.isRefused) return html`<p class="told">${t("glass.refused")}</p>`;
+    if (this.unopened.length) {
+      return html`<p class="told" role="alert">${t("glass.unopened", { count: this.unopened.length })}</p>
+        <div class="buttons"><a class="button" href="#/chart/${this.#patient}/${PURPOSE}">${t("note.chart")}</a>
+          ${this.unopened.map((account) => html`<a class="button quiet" href="#/glass/${account}">${t("glass.patient", { digits: short(account) })}</a>`)}</div>`;
+    }
     if (this.untilMs) {
       return html`<p class="told">${t("glass.open", { when: moment(this.untilMs) })}</p>
         <div class="buttons"><a class="button" href="#/chart/${this.#patient}/${PURPOSE}">${t("note.chart")}</a></div>`;
@@ -125,7 +145,8 @@ class Glass extends Page {
     const link = `${location.origin}/#/sign/${this.code}`;
     const { reason, not_after: until } = declared(this.draft);
     return html`<p class="brief"><span>${t("glass.patient", { digits: short(this.#patient) })}</span><span>${t(`glass.reason.${reason}`)}</span>
-        <span>${t("glass.until", { when: moment(Number(until)) })}</span></p>
+        <span>${t("glass.accounts", { count: 1 + (this.draft.other_bodies?.length ?? 0) })}</span><span>${t("glass.until", { when: moment(Number(until)) })}</span></p>
+      ${omissions(this.shift, this.found)}
       <div class="handing two">
         <div>
           <h2 class="first" tabindex="-1">${t("glass.second")}</h2>

@@ -48,7 +48,8 @@ class Patients extends Page {
 
   view() {
     return html`<cs-handover-waiting .shift=${this.shift} @settled=${() => (this.isSettled = true)}></cs-handover-waiting>
-      <div class="find" role="search">${patientPicker({ shift: this.shift, isNetworkWide: true, pick: (patient) => patient && (location.hash = `#/chart/${patient.id}`) })}</div>
+      <div class="find" role="search">${patientPicker({ shift: this.shift, isNetworkWide: true, pick: (patient) => patient && (location.hash = `#/chart/${patient.id}`) })}
+        ${this.treatsPatients ? html`<p><a href="#/glass">${t("patients.emergency")}</a></p>` : nothing}</div>
       <div class="day-work"><cs-work-inbox .shift=${this.shift}></cs-work-inbox><div>${this.schedule}
       <cs-refusal .error=${this.listProblem}></cs-refusal>
       ${this.lists?.length && this.isSettled ? this.#listed() : nothing}

@@ -61,10 +61,14 @@ class OfferDeal(_Request, frozen=True):
 
 
 class Evaluate(_Request, frozen=True):
-    """Asks for the partial evaluations of one patient's blinded keys. The answer is `Partials`."""
+    """Asks for the partial evaluations of one patient's blinded keys. The answer is `Partials`.
+
+    With `is_emergency`, the request counts against the sender's reserve for emergencies.
+    """
 
     key_digest: Bytes32
     points: Annotated[list[Bytes32], Meta(min_length=LOCATORS, max_length=LOCATORS)]
+    is_emergency: bool = False
 
 
 Partials: TypeAlias = Annotated[list[Partial], Meta(min_length=LOCATORS, max_length=LOCATORS)]
@@ -75,6 +79,15 @@ class Search(_Request, frozen=True):
 
     locators: Locators
     query: Box
+
+
+class EmergencySearch(_Request, frozen=True):
+    """Asks for a patient's accounts on behalf of a licensed clinician. The answer is a `Box`."""
+
+    locators: Locators
+    query: Box
+    clinician: Bytes16
+    licence: Bytes16
 
 
 class Announce(_Request, frozen=True):
@@ -123,7 +136,16 @@ class Witness(_Request, frozen=True):
 
 
 Request: TypeAlias = (
-    GetDeals | OfferDeal | Evaluate | Search | Announce | CompleteLink | EndLink | SearchAgain | Witness
+    GetDeals
+    | OfferDeal
+    | Evaluate
+    | Search
+    | EmergencySearch
+    | Announce
+    | CompleteLink
+    | EndLink
+    | SearchAgain
+    | Witness
 )
 
 

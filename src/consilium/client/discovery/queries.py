@@ -7,7 +7,7 @@ same size, and the answer *none* is random bytes. A member without the patient t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 from nacl.exceptions import CryptoError
@@ -15,13 +15,19 @@ from nacl.secret import Aead
 from nacl.utils import random
 
 from consilium.client.discovery.messages import LOCATORS, EncodedLink, Locator, decode
-from consilium.formats.person_matching.discovery import DEMOGRAPHICS_BYTES_MAX, Demographics, Grade
+from consilium.formats.person_matching.discovery import (
+    DEMOGRAPHICS_BYTES_MAX,
+    REVIEW_CANDIDATES_MAX,
+    Demographics,
+    Grade,
+)
 from consilium.ledger.codec import Bytes16
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 
 QUERY_BYTES: Final = DEMOGRAPHICS_BYTES_MAX + 128
 ANSWER_BYTES: Final = DEMOGRAPHICS_BYTES_MAX + 1_536
+CANDIDATE_ACCOUNTS_MAX: Final = 8
 _OVERHEAD_BYTES: Final = Aead.NONCE_SIZE + Aead.MACBYTES
 _LENGTH_BYTES: Final = 2
 _QUERY, _ANSWER, _KEY = b"query", b"answer", b"key"
@@ -47,6 +53,20 @@ class Answer(msgspec.Struct, frozen=True):
     link: EncodedLink = b""
     demographics: Demographics = msgspec.field(default_factory=Demographics)
     is_reviewed: bool = False
+
+
+class Candidate(msgspec.Struct, frozen=True):
+    """A patient whom an emergency search has found. `accounts` is empty if she refuses emergency access."""
+
+    accounts: Annotated[list[Bytes16], msgspec.Meta(max_length=CANDIDATE_ACCOUNTS_MAX)]
+    demographics: Demographics
+
+
+class EmergencyAnswer(msgspec.Struct, frozen=True):
+    """The holder's grade for an emergency search. A doubtful candidate has only a name, a birth date and a sex."""
+
+    grade: Grade
+    candidates: Annotated[list[Candidate], msgspec.Meta(max_length=REVIEW_CANDIDATES_MAX)] = []
 
 
 NO_MATCH: Final = Answer("none")
@@ -92,7 +112,7 @@ def open_query(
     return None
 
 
-def encrypt_answer(key: bytes | None, answer: Answer) -> bytes:
+def encrypt_answer(key: bytes | None, answer: Answer | EmergencyAnswer) -> bytes:
     """Encrypt the answer to a query."""
     if key is None or answer.grade == "none":
         return random(_LENGTH_BYTES + ANSWER_BYTES + _OVERHEAD_BYTES)
@@ -105,6 +125,14 @@ def open_answer(key: bytes, box: bytes) -> Answer:
         return decode(_decrypt(key, box, _ANSWER), Answer)
     except CryptoError:
         return NO_MATCH
+
+
+def open_emergency_answer(key: bytes, box: bytes) -> EmergencyAnswer:
+    """Decrypt the answer to an emergency search. Raises Refused `discovery.bad_request`."""
+    try:
+        return decode(_decrypt(key, box, _ANSWER), EmergencyAnswer)
+    except CryptoError:
+        return EmergencyAnswer("none")
 
 
 def _encrypt(key: bytes, value: msgspec.Struct, padded_size: int, label: bytes) -> bytes:

@@ -59,11 +59,13 @@ async def set_up_key(members: Members, providers: Sequence[bytes]) -> TagKey:
     return await patients.tag_key(session)
 
 
-async def tags_of(members: Members, key: TagKey, keys: Sequence[bytes]) -> list[bytes]:
+async def tags_of(
+    members: Members, key: TagKey, keys: Sequence[bytes], *, is_emergency: bool = False
+) -> list[bytes]:
     """Return the tag of each key. Raises Refused `patients.too_few_parts`."""
     padded_keys = [*keys, *(random(DUMMY_KEY_BYTES) for _ in range(messages.LOCATORS - len(keys)))]
     requests = await asyncio.to_thread(lambda: [tagging.blind(padded_key) for padded_key in padded_keys])
-    evaluation = messages.Evaluate(key.digest(), [request.point for request in requests])
+    evaluation = messages.Evaluate(key.digest(), [request.point for request in requests], is_emergency)
 
     async def partials_of(member: bytes) -> list[Partial]:
         try:

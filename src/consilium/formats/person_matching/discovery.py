@@ -31,6 +31,7 @@ from consilium.formats.person_matching.versions import changes_identity, combine
 __all__ = [
     "DEMOGRAPHICS_BYTES_MAX",
     "KEYS_MAX",
+    "REVIEW_CANDIDATES_MAX",
     "Address",
     "Demographics",
     "Frequency",

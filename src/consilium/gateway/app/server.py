@@ -53,6 +53,7 @@ from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.dicomweb.routes import DicomWeb
 from consilium.gateway.exchange.desk_routes import DeskRoutes
+from consilium.gateway.exchange.emergency_routes import EmergencyRoutes
 from consilium.gateway.exchange.jobs import ExchangeJobs
 from consilium.gateway.exchange.review_routes import MatchRoutes
 from consilium.gateway.exchange.search_status import SearchStatus
@@ -364,6 +365,11 @@ async def serve(
         staff_access = StaffAccess(smart.at_portal, exchange.directory, gate, trail)
         desk = await asyncio.to_thread(DeskRoutes, staff_access, session, search_status)
         sharing_routes = [*desk.routes(), *MatchRoutes(staff_access, session, search_status).routes()]
+        emergencies = await asyncio.to_thread(
+            EmergencyRoutes, staff_access, session, search_status, exchange_jobs.worker
+        )
+        gate.emergency_accounts = emergencies.charts.other_accounts
+        sharing_routes += emergencies.routes()
     audit_log = await asyncio.to_thread(
         AuditLogRoutes,
         database,

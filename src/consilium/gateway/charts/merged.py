@@ -11,6 +11,8 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.linking.person import accounts_of
+from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
+from consilium.contracts.kernel.purposes import covers
 from consilium.formats.fhir.values import parts
 from consilium.gateway.charts.assembly import ORIGIN, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
@@ -35,7 +37,14 @@ async def other_accounts(gate: Gate, requester: FhirRequester, account: bytes) -
     """Return the person's other accounts. A patient authorises her own application for one account at a time."""
     if requester.is_patient_app or is_foreign(account):
         return []
-    return list((await gate.person(account, requester)).accounts[1:])
+    accounts = (await gate.person(account, requester)).accounts[1:]
+    return list(dict.fromkeys([*accounts, *await _emergency_accounts(gate, requester, account)]))
+
+
+async def _emergency_accounts(gate: Gate, requester: FhirRequester, account: bytes) -> list[bytes]:
+    if gate.emergency_accounts is None or not covers(EMERGENCY_PURPOSE, requester.purpose):
+        return []
+    return await gate.emergency_accounts(requester.session.identity, account)
 
 
 async def having_other_accounts(
@@ -43,7 +52,11 @@ async def having_other_accounts(
 ) -> set[bytes]:
     """Return the charts' accounts for which `other_accounts` is not empty. One lookup serves all of them."""
     persons = {} if requester.is_patient_app else await gate.persons([chart.patient for chart in charts])
-    return {account for account, person in persons.items() if len(person.accounts) > 1}
+    return {
+        account
+        for account, person in persons.items()
+        if len(person.accounts) > 1 or await _emergency_accounts(gate, requester, account)
+    }
 
 
 async def for_whole_person(gate: Gate, requester: FhirRequester) -> FhirRequester:

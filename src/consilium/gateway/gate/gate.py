@@ -61,6 +61,8 @@ class Gate:
         self.reasons: Final = reasons
         self.served_ids: ServedIds | None = None
         """The patients of other networks' records, which the ledger cannot name."""
+        self.emergency_accounts: Callable[[bytes, bytes], Awaitable[list[bytes]]] | None = None
+        """Returns the accounts that a clinician's emergency search has joined with an account."""
         self._policy = policy
         self._is_permitted_abroad = is_permitted_abroad
         self._ledger = ledger

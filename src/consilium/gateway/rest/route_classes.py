@@ -127,7 +127,11 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/staff/handovers/{id}/confirmed",
         "/staff/unfinished/{about}",
     ),
-    OperationClass.EMERGENCY: ("/fhir/Patient/{id}/$break-the-glass", "/staff/declarations"),
+    OperationClass.EMERGENCY: (
+        "/fhir/Patient/{id}/$break-the-glass",
+        "/staff/declarations",
+        "/staff/emergency/_search",
+    ),
     OperationClass.DEATH: ("/staff/deaths/{patient}/attestation", "/staff/deaths/{patient}/reversal"),
     OperationClass.AUDIT: (
         "/fhir/AuditEvent/$proof",
@@ -135,8 +139,6 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/fhir/AuditEvent/{id}/$receipt",
     ),
     OperationClass.MERGE: (
-        "/staff/matches",
-        "/staff/matches/{patient}/{other}",
         "/staff/matches/{patient}/{other}/undo",
         "/staff/merges",
         "/staff/merges/{patient}/{other}",
@@ -147,7 +149,12 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/staff/sharing/{patient}/answers",
         "/staff/sharing/{patient}/choice",
     ),
-    OperationClass.REVIEW: ("/staff/review", "/staff/review/{number}"),
+    OperationClass.REVIEW: (
+        "/staff/matches",
+        "/staff/matches/{patient}/{other}",
+        "/staff/review",
+        "/staff/review/{number}",
+    ),
 }
 ROUTE_CLASSES: Final = {route: kind for kind, routes in _ROUTES_BY_CLASS.items() for route in routes}
 """The class of each path template. A template that follows a method applies only to that method."""

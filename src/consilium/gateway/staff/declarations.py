@@ -27,24 +27,33 @@ LETTERS: Final = "23456789BCDFGHJKLMNPQRSTVWXZ"
 """The code alphabet. It avoids look-alike characters, and has no vowels so that codes cannot spell words."""
 CODE_LETTERS: Final = 8
 BODY_BYTES_MAX: Final = 1_024
+ACCOUNTS_MAX: Final = 16
+"""The most accounts of one patient for which two clinicians sign at once."""
 
 Id = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
+Body = Annotated[str, Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * BODY_BYTES_MAX)]
+Signature = Annotated[str, Meta(pattern="^[0-9a-f]{128}$")]
 
 
 class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A new emergency declaration: its hex-encoded body without the co-signer, and the patient's name if known."""
+    """A new emergency declaration: its hex-encoded body without the co-signer, and the patient's name if known.
 
-    body: Annotated[str, Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * BODY_BYTES_MAX)]
+    `other_bodies` declare the same emergency for her other accounts.
+    """
+
+    body: Body
     patient: Annotated[str, Meta(max_length=200)] = ""
+    other_bodies: Annotated[list[Body], Meta(max_length=ACCOUNTS_MAX - 1)] = []
 
 
-class Second(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A co-signature: the signer's licence, identity, licence key and signature."""
+class Second(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A co-signature: the signer's licence, identity, licence key and a signature for each body."""
 
     credential: Id
     identity: Id
     key: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
-    signature: Annotated[str, Meta(pattern="^[0-9a-f]{128}$")]
+    signature: Signature
+    other_signatures: Annotated[list[Signature], Meta(max_length=ACCOUNTS_MAX - 1)] = []
 
 
 class Waiting(msgspec.Struct):
@@ -57,6 +66,7 @@ class Waiting(msgspec.Struct):
     patient: str
     until_ms: int
     second: Second | None = None
+    other_bodies: list[str] = []
 
 
 class Declarations:
@@ -73,13 +83,23 @@ class Declarations:
 
     def begin(self, signer_id: bytes, signer_name: str, request: Asked) -> tuple[str, Waiting]:
         """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
-        patient = decode_declaration(request.body).patient
+        first = decode_declaration(request.body)
+        for other in map(decode_declaration, request.other_bodies):
+            # The co-signer sees the reason and the end of the first body only.
+            if msgspec.structs.replace(other, glass=first.glass, patient=first.patient) != first:
+                raise Refused("codec.malformed", "other_bodies: only the id and the account may differ")
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
         declaration = Waiting(
-            signer_id.hex(), signer_name, self._institution.hex(), request.body, request.patient, until_ms
+            signer_id.hex(),
+            signer_name,
+            self._institution.hex(),
+            request.body,
+            request.patient,
+            until_ms,
+            other_bodies=request.other_bodies,
         )
-        self._pending_by_code.add(code, declaration, until_ms, patient)
+        self._pending_by_code.add(code, declaration, until_ms, first.patient)
         return code, declaration
 
     def find(self, code: str) -> Waiting:
@@ -107,17 +127,24 @@ class Declarations:
     def _verify(self, declaration: Waiting, co_signature: Second) -> None:
         if co_signature.identity == declaration.sender or declaration.second not in (None, co_signature):
             raise Refused("attestation.not_independent", co_signature.identity)
-        body = msgspec.structs.replace(
-            decode_declaration(declaration.body), second_credential=bytes.fromhex(co_signature.credential)
-        )
-        digest = attestation_digest(
-            chain_id=self._chain_id,
-            sender=bytes.fromhex(declaration.sender),
-            operation="emergency.declare",
-            body=body,
-        )
-        if not verify(bytes.fromhex(co_signature.key), digest, bytes.fromhex(co_signature.signature)):
+        if len(co_signature.other_signatures) != len(declaration.other_bodies):
             raise Refused("attestation.bad_signature", co_signature.identity)
+        for body_hex, signature in zip(
+            [declaration.body, *declaration.other_bodies],
+            [co_signature.signature, *co_signature.other_signatures],
+            strict=True,
+        ):
+            body = msgspec.structs.replace(
+                decode_declaration(body_hex), second_credential=bytes.fromhex(co_signature.credential)
+            )
+            digest = attestation_digest(
+                chain_id=self._chain_id,
+                sender=bytes.fromhex(declaration.sender),
+                operation="emergency.declare",
+                body=body,
+            )
+            if not verify(bytes.fromhex(co_signature.key), digest, bytes.fromhex(signature)):
+                raise Refused("attestation.bad_signature", co_signature.identity)
 
 
 def decode_declaration(body_hex: str) -> Declare:

@@ -5,6 +5,7 @@ export default {
   "patients.nav": "Heute",
   "patients.title": "Heute",
   "patients.lists": "Heutige Listen",
+  "patients.emergency": "Notfall: eine Person bei allen Einrichtungen suchen",
   "patients.nobody": "Auf dieser Liste steht niemand.",
   "teams.nav": "Teams und Abwesenheiten",
   "teams.title": "Teams und Abwesenheiten",

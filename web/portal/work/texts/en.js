@@ -5,6 +5,7 @@ export default {
   "patients.nav": "Today",
   "patients.title": "Today",
   "patients.lists": "Today's lists",
+  "patients.emergency": "Emergency: find a patient at all providers",
   "patients.nobody": "This list is empty.",
   "teams.nav": "Teams and absences",
   "teams.title": "Teams and absences",

@@ -1,0 +1,116 @@
+// Finds a patient's accounts at all providers before an emergency is declared (gateway/exchange/emergency_routes.py).
+
+import { html, nothing, type TemplateResult } from "lit";
+import { type Field, form, type FormValues } from "../parts/form.ts";
+import { recordedDay, t } from "../parts/language.js";
+import { Part } from "../parts/part.js";
+import type { Shift } from "../shift/shift.js";
+import { remember, remembered } from "../work/chart-source.js";
+import "./words.js";
+
+interface FoundPerson { accounts: string[]; name: string; born: string; sex: string }
+
+export interface EmergencyResult {
+  person: FoundPerson | null;
+  doubtful: FoundPerson[];
+  is_refused: boolean;
+  not_searched: string[];
+  /** Whether the search itself has failed. */
+  hasFailed?: boolean;
+  /** Whether `person` is a doubtful match that the clinician has chosen. */
+  isDoubtful?: boolean;
+}
+
+const SEXES = ["female", "male", "other"];
+const choicesByLogin = new WeakMap<Shift, Map<string, EmergencyResult>>();
+
+const search = (shift: Shift, body: object): Promise<EmergencyResult> =>
+  shift.fhir.post(`${shift.fhir.base.replace(/fhir$/, "staff")}/emergency/_search`, body);
+
+function choose(shift: Shift, id: string, result: EmergencyResult): void {
+  const { name = "", born = "", sex = "" } = result.person ?? {};
+  if (name && !remembered(shift, id)?.name) remember(shift, [{ id, name, born, sex, numbers: [] }]);
+  choicesByLogin.set(shift, (choicesByLogin.get(shift) ?? new Map()).set(id, result));
+}
+
+/** Returns the accounts that this login has last found for a patient, beginning with `id`. */
+export const accountsFound = (shift: Shift, id: string): string[] =>
+  [...new Set([id, ...(choicesByLogin.get(shift)?.get(id)?.person?.accounts ?? [])])];
+
+/** Returns the result from which the clinician has chosen an account, or else searches with its registration. A failure never stops an emergency. */
+export async function searchFor(shift: Shift, id: string): Promise<EmergencyResult> {
+  const earlier = choicesByLogin.get(shift)?.get(id);
+  if (earlier && (earlier.isDoubtful || !earlier.not_searched.length || !remembered(shift, id)?.numbers.length)) return earlier;
+  try {
+    const result = await search(shift, { patient: id });
+    if (!result.is_refused) choose(shift, id, result);
+    return result;
+  } catch {
+    return earlier ?? { person: null, doubtful: [], is_refused: false, not_searched: [], hasFailed: true };
+  }
+}
+
+function personLink(shift: Shift, person: FoundPerson, result: EmergencyResult, id = person.accounts[0]): TemplateResult {
+  const details = [person.born && t("person.born", { date: recordedDay(person.born) }), SEXES.includes(person.sex) && t(`person.sex.${person.sex}`),
+    t("glass.accounts", { count: person.accounts.length })];
+  const pick = (event: Event): void => {
+    choose(shift, id, { ...result, person, doubtful: result.doubtful.filter((other) => other !== person), isDoubtful: person !== result.person });
+    event.target?.dispatchEvent(new Event("chosen", { bubbles: true }));
+  };
+  return html`<li><a href="#/glass/${id}" @click=${pick}><b><bdi>${person.name || t("person.nameless")}</bdi></b>
+    <span class="soft">${details.filter(Boolean).join(", ")}</span></a></li>`;
+}
+
+/** Renders what a result leaves out: the doubtful matches, which open separately, and the providers that were not searched. */
+export function omissions(shift: Shift, result: EmergencyResult): TemplateResult {
+  const { doubtful, not_searched: providers } = result;
+  return html`${result.isDoubtful ? html`<p class="chart-notice strong">${t("glass.isDoubtful")}</p>` : nothing}
+    ${doubtful.length ? html`<h3>${t("glass.doubtful")}</h3><p>${t("glass.doubtful.text")}</p>
+      <ul class="people">${doubtful.map((person) => personLink(shift, person, result))}</ul>` : nothing}
+    ${result.hasFailed ? html`<p class="chart-notice">${t("glass.searchFailed")}</p>` : nothing}
+    ${providers.length ? html`<p class="chart-notice">${t("glass.notSearched", { names: providers.join(", ") })}</p>` : nothing}`;
+}
+
+const cardFields = (): Field[] => [
+  { name: "given", label: t("glass.card.given"), maxLength: 200 },
+  { name: "family", label: t("glass.card.family"), maxLength: 200 },
+  { name: "birth_date", label: t("glass.card.born"), type: "date" },
+  { name: "sex", label: t("glass.card.sex"), type: "select", optional: true, choices: SEXES.map((value) => ({ value, label: t(`person.sex.${value}`) })) },
+  { name: "number", label: t("glass.card.number"), hint: t("glass.card.number.hint"), optional: true, maxLength: 200 },
+  { name: "address", label: t("glass.card.address"), optional: true, maxLength: 200 },
+  { name: "postal_code", label: t("glass.card.postalCode"), optional: true, maxLength: 200 },
+];
+
+/** <cs-emergency-search .shift .expected> takes an identity card's details. `expected` is an account whose name it checks. */
+class EmergencySearch extends Part {
+  static override properties = { result: { state: true } };
+  declare shift: Shift;
+  declare expected: string;
+  declare result: EmergencyResult | undefined;
+
+  #submit = async (values: FormValues): Promise<void> => {
+    this.result = undefined;
+    const card = Object.fromEntries(cardFields().map(({ name }) => [name, values.text(name)]));
+    this.result = await search(this.shift, { card });
+    await this.updateComplete;
+    this.querySelector<HTMLElement>(".found")?.focus();
+  };
+
+  #found(result: EmergencyResult): TemplateResult {
+    const { shift, expected } = this;
+    const { person } = result;
+    if (result.is_refused) return html`<p class="told">${t("glass.refused")}</p>`;
+    const hasExpected = [person, ...result.doubtful].some((one) => one?.accounts.includes(expected));
+    return html`${expected && !hasExpected ? html`<p class="chart-notice strong">${t("glass.otherName")}</p>` : nothing}
+      ${person ? html`<h3>${t("glass.found")}</h3><ul class="people">${personLink(shift, person, result, person.accounts.includes(expected) ? expected : undefined)}</ul>`
+        : html`<p>${t("glass.notFound")}</p>`}
+      ${omissions(shift, result)}<p class="soft">${t("glass.neverSearched")}</p>`;
+  }
+
+  override render(): TemplateResult {
+    return html`${this.result ? html`<div class="found" tabindex="-1">${this.#found(this.result)}</div>` : nothing}
+      <h2>${t(this.expected ? "glass.card.check" : "glass.card")}</h2><p>${t("glass.card.text")}</p>
+      ${form({ fields: cardFields(), button: t("glass.card.search"), submit: this.#submit })}`;
+  }
+}
+customElements.define("cs-emergency-search", EmergencySearch);
