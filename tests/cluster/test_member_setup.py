@@ -1,4 +1,4 @@
-"""Four members follow the page "Set up a member" from an empty folder to a shared record and a hardened set-up."""
+"""Four members follow the page "Set up a member" from an empty folder to a hardened set-up and an outside allergy."""
 
 import asyncio
 import json
@@ -6,13 +6,9 @@ import os
 import re
 import shutil
 import signal
-import stat
-import tempfile
-from contextlib import AsyncExitStack, contextmanager
-from pathlib import Path
+from contextlib import AsyncExitStack
 
 import pytest
-from aiohttp import web
 
 from consilium.cli.member.differences import differences
 from consilium.cli.member.presets import PILOT_VERSIONS
@@ -29,58 +25,38 @@ from tests.cluster.founded_network import (
     session_at,
     wait_healthy,
     wait_status,
-    wait_visible,
 )
 from tests.cluster.page_reader import PageReader
-from tests.cluster.smart_login import log_in
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+from tests.installed.hospitals import (
+    FOUNDERS_FILE,
+    MIRELA,
+    NAMES_BY_CARD,
+    PAGE,
+    PORTS_PER_MEMBER,
+    RefreshingProvider,
+    Staff,
+    other_disk,
+    write_files,
+)
+from tests.unit.gateway.smart.hospital import serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(900)]
 
-PAGE = "docs/guides/operators/install.md"
-NAMES_BY_CARD = {"st-anna": "St. Anna", "north": "North", "harbour": "Harbour", "valley": "Valley"}
-_, CREATE, JOIN, START, ENROL, SHARE, READ, ACCEPT, SIGN, ADOPT, *_ = code_blocks(PAGE, "sh")
-MEMBER_FILE, FOUNDERS_FILE, TRIAL_PORTS = code_blocks(PAGE, "toml")
+_, CREATE, JOIN, START, ENROL, SEND, ACCEPT, SIGN, ADOPT, *_ = code_blocks(PAGE, "sh")
 BUSY_MACHINE_FINDINGS = {"disk.slow", "store.full"}
 """Other tests can make the disk slow or nearly full, which is no fault of the page."""
-CLIENT = f'\n[clients.growth]\nname = "Growth chart"\nredirects = ["{BACK}"]\n'
 
 
-class RefreshingProvider(Provider):
-    """A provider that issues refresh tokens, with which the preset's gateway checks a login."""
-
-    async def _token(self, request):
-        is_refresh = (await request.post())["grant_type"] == "refresh_token"
-        tokens = {"access_token": "a"} if is_refresh else json.loads((await super()._token(request)).text)
-        return web.json_response({**tokens, "refresh_token": "r"})
-
-
-class Hospital:
+class Hospital(Staff):
     """One member's folder and processes. It counts the commands that its people type."""
 
-    def __init__(self, folder, name, ports, backup_folder, issuer):
+    def __init__(self, index, folder, name, ports, backup_folder, issuer):
+        super().__init__(index, ports[-1])
         self.folder, self.name, self.node = folder, name, folder / "node"
         self.file, self.command_count, self.child = folder / "member.toml", 0, None
         self.reader = PageReader(folder, CONSILIUM_PASSPHRASE="a sentence of several words")
         self.reader.replacements = {"'St. Anna'": f"'{name}'"}
-        text = MEMBER_FILE + TRIAL_PORTS + CLIENT + '\n[p2p]\nhost = "127.0.0.1"\n'
-        for example, value in {
-            "node.st-anna.example:7100": f"127.0.0.1:{ports[0]}",
-            **{
-                f"= {example_port}\n": f"= {port}\n"
-                for example_port, port in zip((7201, 7301, 7401), ports[1:], strict=True)
-            },
-            "St. Anna": name,
-            "/srv/backups/consilium": str(backup_folder),
-            "https://login.st-anna.example": issuer,
-        }.items():
-            assert example in text
-            text = text.replace(example, value)
-        folder.mkdir()
-        self.file.write_text(text)
-        (folder / "network.toml").write_text(FOUNDERS_FILE)
-        (folder / "staff.csv").write_text(*code_blocks(PAGE, "csv"))
-        (folder / "drugs.csv").write_text(code_blocks("docs/guides/operators/terminology.md", "csv")[0])
+        write_files(folder, name, ports, backup_folder, issuer)
 
     async def type(self, commands):
         """Run the page's commands. The test confirms with --yes where a person would answer a question."""
@@ -116,39 +92,38 @@ class Hospital:
         await wait_status(self.node, lambda status: status["wallet"]["key"] == new_keys["recording"])
 
 
-@contextmanager
-def other_disk(folder):
-    """Yield a temporary folder on another file system."""
-    for parent in ("/dev/shm", "/tmp", "/var/tmp"):
-        if os.access(parent, os.W_OK) and os.stat(parent)[stat.ST_DEV] != folder.stat().st_dev:
-            with tempfile.TemporaryDirectory(dir=parent) as other_folder:
-                yield Path(other_folder)
-            return
-    pytest.skip("the pilot preset needs a second file system for backups")
-
-
 async def everyone(hospitals, commands):
     return await asyncio.gather(*(hospital.type(commands) for hospital in hospitals))
 
 
-async def read_as_doctor(hospital, patient):
-    async with endpoint_at(hospital.node, None, os.environ) as endpoint:
-        endpoint.http.cookie_jar._unsafe = True
-        endpoint.token = (await log_in(endpoint.http, endpoint.url, "openid fhirUser user/*.rs"))[
-            "access_token"
-        ]
-        await endpoint.get(f"Observation?patient={patient}", 403)  # Strict mode asks for a reason.
-        bundle = await endpoint.get(f"Observation?patient={patient}", **{"Access-Reason": "Referral"})
-    return [entry["resource"].get("valueInteger") for entry in bundle["entry"]]
+async def see_the_outside_allergy(provider, st_anna, north):
+    """Follow the page's steps 4 and 6 with the hardened keys, and return the patient's account at St. Anna."""
+    async with AsyncExitStack() as stack:
+        for hospital in (st_anna, north):
+            endpoint = await stack.enter_async_context(endpoint_at(hospital.node, None, os.environ))
+            await hospital.log_in(stack, provider, endpoint.url, hospital.node)
+        (st_anna.folder / "admission.hl7").write_text(st_anna.admission(MIRELA, "Penicillin"))
+        st_anna.reader.replacements |= {"/opt/consilium/bin/": "", "2575": str(st_anna.mllp_port)}
+        assert "MSA|AA" in await st_anna.type(SEND)
+        account_at_st_anna, account_at_north = await st_anna.account(MIRELA), await north.admit(MIRELA)
+        await north.wait_for_allergies(account_at_north)
+        await north.choose(account_at_north, "agreed")
+        await north.wait_for_allergies(account_at_north, "Penicillin")
+    return account_at_st_anna
 
 
-async def test_four_members_share_a_record_in_six_commands_and_are_hardened_in_twelve(tmp_path):
-    provider = RefreshingProvider(subject="a-17", claims={"preferred_username": "grace"})
+async def test_four_hardened_members_share_an_allergy_after_ten_commands_each(tmp_path):
+    provider = RefreshingProvider()
     async with AsyncExitStack() as stack:
         provider.issuer = await stack.enter_async_context(serving(provider.routes()))
-        backups, reservation = stack.enter_context(other_disk(tmp_path)), stack.enter_context(Reservation(16))
+        backups, reservation = (
+            stack.enter_context(other_disk(tmp_path)),
+            stack.enter_context(Reservation(4 * PORTS_PER_MEMBER)),
+        )
         hospitals = [
-            Hospital(tmp_path / card, name, reservation.ports[index::4], backups / card, provider.issuer)
+            Hospital(
+                index, tmp_path / card, name, reservation.ports[index::4], backups / card, provider.issuer
+            )
             for index, (card, name) in enumerate(NAMES_BY_CARD.items())
         ]
         st_anna, north = hospitals[:2]
@@ -174,20 +149,10 @@ async def test_four_members_share_a_record_in_six_commands_and_are_hardened_in_t
         assert {name: versions.get(name, 0) for name in PILOT_VERSIONS} == PILOT_VERSIONS
         assert (versions["shared"], versions["claims"], "recovery" in versions) == (max(SHARED), 3, True)
 
-        (st_anna.folder / "ada.json").write_text(*code_blocks("docs/tutorials/first-network.md", "json"))
-        import_chart, consent = SHARE.splitlines()
-        patient = re.search(r"\b[0-9a-f]{32}\b", await st_anna.type(import_chart))[0]
-        st_anna.reader.replacements["PATIENT"] = north.reader.replacements["PATIENT"] = patient
-        await st_anna.type(consent)
-        await wait_visible(*(hospital.node for hospital in hospitals))
-        await north.type(READ)
-        assert any("8867-4" in path.read_text() for path in (north.folder / "chart").iterdir())
-        assert [hospital.command_count for hospital in hospitals] == [6, 5, 4, 4]
-
         for hospital in hospitals:
             await hospital.harden()
-        assert [hospital.command_count for hospital in hospitals] == [12, 11, 10, 10]
-        assert 72 in await read_as_doctor(north, patient)
+        assert [hospital.command_count for hospital in hospitals] == [10] * 4
+        patient = await see_the_outside_allergy(provider, st_anna, north)
         async with session_at(st_anna.node) as session:
             assert await session.state(PROTECTIONS, bytes.fromhex(patient)) is not None
         assert await command("governance", "list", "--node", north.node) == []

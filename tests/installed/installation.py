@@ -12,6 +12,8 @@ from tests.support.suites import PROJECT
 
 PIP_TIMEOUT_S = 900
 COMMAND_TIMEOUT_S = 240
+VISIBLE_WITHIN_S = 120
+POLL_S = 0.3
 PASSPHRASE = "a sentence of several words"
 
 
@@ -51,7 +53,7 @@ class Terminal:
         self._environment = users_environment(programs) | {"XDG_STATE_HOME": str(folder / "state")}
 
     async def run(self, program, *arguments, status=0, **variables):
-        """Run a program, check its exit status, and return its standard output."""
+        """Run a program, check its exit status unless that is None, and return its standard output."""
         result = await asyncio.to_thread(
             subprocess.run,
             [self._programs / program, *map(str, arguments)],
@@ -62,7 +64,7 @@ class Terminal:
             text=True,
             timeout=COMMAND_TIMEOUT_S,
         )
-        assert result.returncode == status, f"{program} {arguments}\n{result.stdout}\n{result.stderr}"
+        assert status in (None, result.returncode), f"{program} {arguments}\n{result.stdout}\n{result.stderr}"
         return result.stdout
 
     async def consilium(self, words, *arguments, status=0, **variables):
@@ -77,15 +79,21 @@ class Terminal:
     @asynccontextmanager
     async def gateway(self, node):
         """Run a node's gateway, and provide what it prints when it is ready."""
+        async with self.server("gateway", "start", node, "--json") as process:
+            yield json.loads(await asyncio.wait_for(process.stdout.readuntil(b"\n}\n"), COMMAND_TIMEOUT_S))
+
+    @asynccontextmanager
+    async def server(self, *arguments):
+        """Run a node or a gateway until the block ends."""
         process = await asyncio.create_subprocess_exec(
-            *(self._programs / "consilium", "gateway", "start", node, "--stop-on-eof", "--json"),
+            *(self._programs / "consilium", *arguments, "--stop-on-eof"),
             cwd=self.folder,
             env=self._environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
         try:
-            yield json.loads(await asyncio.wait_for(process.stdout.readuntil(b"\n}\n"), COMMAND_TIMEOUT_S))
+            yield process
         finally:
             process.stdin.close()
             try:
@@ -93,3 +101,21 @@ class Terminal:
             except TimeoutError:
                 process.kill()
                 raise
+
+
+async def eventually(ask, condition=bool):
+    """Return the first answer that meets a condition. Institutions learn of a block at different times."""
+    deadline_s = asyncio.get_running_loop().time() + VISIBLE_WITHIN_S
+    while not condition(answer := await ask()):
+        assert asyncio.get_running_loop().time() < deadline_s, answer
+        await asyncio.sleep(POLL_S)
+    return answer
+
+
+async def send_over_mllp(message, port):
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(b"\x0b" + message.replace("\n", "\r").encode() + b"\x1c\r")
+    reply = await asyncio.wait_for(reader.readuntil(b"\x1c\r"), VISIBLE_WITHIN_S)
+    writer.close()
+    await writer.wait_closed()
+    return reply.decode()

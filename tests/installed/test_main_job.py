@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.smart_login import log_in
 from tests.installed.inputs import generated_deliveries, public_deliveries
-from tests.installed.installation import PASSPHRASE, Terminal, install_wheel
+from tests.installed.installation import PASSPHRASE, Terminal, eventually, send_over_mllp
 from tests.support.opt_out import OPT_OUT
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 
@@ -21,8 +21,6 @@ NODES = HOSPITAL, CLINIC, _, ISSUER = [f"network/node-{index}" for index in rang
 STRICT_MODE = ("node.strict=true", "gateway.deny_unassigned=true", "node.time_zone=Europe/Berlin")
 TEST_LABORATORY = '\n[[intake.hl7_senders]]\napplication = "SomeSystem"\nprocessing_id = "T"\n'
 """The public laboratory result is marked as a test message."""
-VISIBLE_WITHIN_S = 120
-POLL_S = 0.3
 
 
 @dataclass
@@ -45,15 +43,6 @@ class Doctor:
         resources = [entry["resource"] for entry in answer.get("entry", ())]
         parts = [part for resource in resources for part in (resource, *resource.get("component", ()))]
         return [part["valueQuantity"]["value"] for part in parts if "valueQuantity" in part]
-
-
-async def eventually(ask, condition=bool):
-    """Return the first answer that meets a condition. Institutions learn of a block at different times."""
-    deadline_s = asyncio.get_running_loop().time() + VISIBLE_WITHIN_S
-    while not condition(answer := await ask()):
-        assert asyncio.get_running_loop().time() < deadline_s, answer
-        await asyncio.sleep(POLL_S)
-    return answer
 
 
 async def create_network(terminal, provider, mllp_port):
@@ -108,15 +97,6 @@ async def receive(terminal, author, mllp_port, delivery):
     )
     (target,) = (part for part in answer["parameter"] if part["name"] == "targetId")
     return target["valueReference"]["reference"].rpartition("/")[2]
-
-
-async def send_over_mllp(message, port):
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(b"\x0b" + message.replace("\n", "\r").encode() + b"\x1c\r")
-    reply = await asyncio.wait_for(reader.readuntil(b"\x1c\r"), VISIBLE_WITHIN_S)
-    writer.close()
-    await writer.wait_closed()
-    return reply.decode()
 
 
 async def opt_out(terminal, author, reader, patient_id, delivery):
@@ -203,13 +183,13 @@ async def share_and_erase(terminal, author, reader, patient_id, delivery, *, opt
 
 
 async def test_a_patient_shares_revokes_and_erases_the_records_that_a_hospital_received(
-    tmp_path, reserved_port
+    tmp_path, reserved_port, installed_programs
 ):
     """Generated input always runs, and public input runs too if its folder is present."""
     deliveries = [*public_deliveries(), *generated_deliveries(tmp_path)]
-    terminal = Terminal(await asyncio.to_thread(install_wheel, tmp_path), tmp_path)
+    terminal = Terminal(installed_programs, tmp_path)
     assert (await terminal.run("python", "-c", "import consilium; print(consilium.__file__)")).startswith(
-        str(tmp_path)
+        str(installed_programs.parent)
     )
     (tmp_path / "passphrase").touch(0o600)
     (tmp_path / "passphrase").write_text(PASSPHRASE)

@@ -128,8 +128,8 @@ def read_founders(path: Path) -> Founders:
         raise invalid(
             file,
             "members",
-            "a pilot needs four founders, so that it survives the failure of one. Two or three hospitals can start "
-            "without `preset`, but then an outage at any one stops the ledger (docs/reference/member-file.md)",
+            "a pilot needs four founders, so that it withstands one faulty member. Two or three hospitals can start "
+            "without `preset`, but with two, either one's outage stops both (docs/reference/member-file.md)",
         )
     if document.preset and len(set(document.issuers)) < presets.PILOT_ISSUERS_MIN:
         raise invalid(file, "issuers", "a pilot needs two issuers, because none can license its own staff")
