@@ -265,6 +265,7 @@ PATIENT_CALLS: Final = (
     "claims.status",
     "messages.overview",
     "prescription.inbox",
+    "recovery.linked_accounts",
     "referrals.list",
     "rewards.goals",
     "visit.appointments",

@@ -56,7 +56,8 @@ NOT_CALLED = {
     "Keys and permissions belong to one account, and never spread.": """
         /apps/recovery/approvals /apps/recovery/cancellations /apps/recovery/guardian-endings
         /apps/recovery/guardian-requests /apps/recovery/handovers /apps/recovery/invitation-withdrawals
-        /apps/recovery/invitations /apps/recovery/recoveries /fhir/Patient/{id}/$break-the-glass
+        /apps/recovery/invitations /apps/recovery/linked-claims /apps/recovery/recoveries
+        /fhir/Patient/{id}/$break-the-glass
     """,
     "The route writes, and lists no data.": """
         /staff/following/{patient} /apps/claims/coverages /apps/devices/assignments /apps/messages/messages

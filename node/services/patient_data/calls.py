@@ -70,6 +70,7 @@ def run(
                 account: vital_status.status_of(current_state, account).effective_ms
                 for account in people.person_in(transaction, call.patient, current_state).accounts
             },
+            state=current_state,
         )
         handler_result = declared_call.handler(transaction, request)
     is_representative_read = call.signer != call.patient and not declared_call.is_write

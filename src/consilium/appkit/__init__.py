@@ -16,6 +16,7 @@ if TYPE_CHECKING:
         demo_actors,
         filing,
         hooks,
+        identity_documents,
         members,
         people,
         plugins,
@@ -290,6 +291,7 @@ __all__ = [
     "hooks",
     "idempotency_table",
     "identifier",
+    "identity_documents",
     "identity_id",
     "in_utf8",
     "institution",
@@ -358,6 +360,10 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
     "filing": ("REMOVED_CODE", "STORE", "add", "file", "has_declined", "require_institution", "update"),
     "idempotency_table": ("declare", "files_in", "load_file"),
+    "identity_documents": (
+        *("STORE", "DocumentComparison", "IdentityDocument"),
+        *("compare_with_registration", "validate"),
+    ),
     "local_times": ("read", "written"),
     "members": (
         *("STORES", "Item", "Kind", "Notice", "Origin", "Part", "add_to_inbox"),

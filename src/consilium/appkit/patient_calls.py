@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction
+    from consilium.ledger.state import StateReader
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +28,7 @@ class PatientRequest:
         data: The binary data that came with the arguments.
         death_ms: When the patient's death takes or took effect, if two institutions attest it.
         death_ms_by_account: The same for each of the person's accounts. Ask `deaths.has_died_in_call` instead.
+        state: The ledger's current state at the node.
     """
 
     patient: bytes
@@ -38,6 +40,7 @@ class PatientRequest:
     data: bytes = b""
     death_ms: int | None = None
     death_ms_by_account: Mapping[bytes, int | None] = field(default_factory=dict, hash=False)
+    state: StateReader | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,10 +11,20 @@ BACKUP_INCOMPLETE: Final = Refusal(
     "A custodian did not store its part of the backup of the categories.",
     "Repeat the backup when every custodian is available.",
 )
+BAD_PIECE: Final = Refusal(
+    "recovery.bad_piece",
+    "A piece of a linked account's claim does not continue the pieces that have arrived.",
+    "Send the claim again, beginning with its first piece.",
+)
 BAD_REQUEST_FILE: Final = Refusal(
     "recovery.bad_request_file",
     "The file is not a valid request to appoint a guardian.",
     "Ask the requesting institution to save the request again.",
+)
+CLAIM_CHANGED: Final = Refusal(
+    "recovery.claim_changed",
+    "The claim of the linked account has ended, has been replaced, or is not at this step.",
+    "Load the list of claims again. If the account has gone to the wrong person, start a recovery.",
 )
 DETAILS_CHANGED: Final = Refusal(
     "recovery.details_changed",
@@ -81,10 +91,20 @@ NOT_ENROLLED: Final = Refusal(
     "The institution still manages this person's account, so they have no key of their own.",
     "Enrol the person in the portal first.",
 )
+NOT_LINKED: Final = Refusal(
+    "recovery.not_linked",
+    "The institution knows of no link between this account and the caller's.",
+    "Enrol at the reception of the institution that holds the account.",
+)
 NUMBER_TAKEN: Final = Refusal(
     "recovery.number_taken",
     "A patient with this record number already exists.",
     "Find that patient, or use a new record number.",
+)
+OTHER_CLAIM: Final = Refusal(
+    "recovery.other_claim",
+    "Another device has an open claim of this account.",
+    "Use that device, or ask the reception of the institution that holds the account to stop its claim.",
 )
 PAST_MAJORITY: Final = Refusal(
     "recovery.past_majority",
@@ -104,7 +124,9 @@ WRONG_NUMBER: Final = Refusal(
 
 REFUSALS: Final = declared(
     BACKUP_INCOMPLETE,
+    BAD_PIECE,
     BAD_REQUEST_FILE,
+    CLAIM_CHANGED,
     DETAILS_CHANGED,
     HAS_GUARDIAN,
     HAS_OWN_KEY,
@@ -118,7 +140,9 @@ REFUSALS: Final = declared(
     NO_PATIENT_LOGIN,
     NO_PORTAL,
     NOT_ENROLLED,
+    NOT_LINKED,
     NUMBER_TAKEN,
+    OTHER_CLAIM,
     PAST_MAJORITY,
     WRONG_BIRTH_DATE,
     WRONG_NUMBER,

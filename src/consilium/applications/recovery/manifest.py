@@ -9,8 +9,16 @@ APPLICATION = Application(
     client="client",
     commands="cli",
     errors="errors",
-    stores=(Store("invitations", "Open invitations to join the portal from home.", schema="database"),),
+    stores=(
+        Store("invitations", "Open invitations to join the portal from home.", schema="database"),
+        Store(
+            "linked-claims",
+            "Checked identity documents, and claims of linked accounts.",
+            schema="linked_store",
+        ),
+    ),
     privacy="privacy",
+    patient_calls="calls",
     routes="routes.declaration",
     demo_data="demo.data",
     portal="portal",

@@ -25,7 +25,7 @@ from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.routes import cancellations, decision_effects
 from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
 from consilium.applications.questions.routes import aggregations
-from consilium.applications.recovery.routes import enrolment, recoveries
+from consilium.applications.recovery.routes import enrolment, linked_claims, recoveries
 from consilium.applications.rewards.database import goals as participants, schema as rewards_schema
 from consilium.applications.rewards.model.goals import Participant
 from consilium.applications.rewards.workflows import checks
@@ -200,6 +200,15 @@ def ready_recoveries(work, patch):
 def approved_handovers(work, patch):
     patch(enrolment, "open_recoveries", open_recoveries(work))
     patch(enrolment, "_advance", lambda _, patient, __: work.do(patient))
+
+
+@case("recovery.linked")
+def due_linked_claims(work, patch):
+    def claim_of(patient):
+        return SimpleNamespace(device=SimpleNamespace(account=patient))
+
+    patch(linked_claims.store, "due_claims", listing(work, claim_of))
+    patch(linked_claims, "_advance", lambda _, claim: work.do(claim.device.account))
 
 
 @case("questions.rounds")

@@ -6,6 +6,7 @@ from typing import Final
 
 from consilium.appkit import PUBLIC, Job, Role, Route, Routes
 from consilium.applications.recovery.errors import (
+    CLAIM_CHANGED,
     HAS_GUARDIAN,
     HAS_OWN_KEY,
     INVITATION_ENDED,
@@ -19,6 +20,7 @@ from consilium.applications.recovery.routes import (
     enrolment,
     guardians,
     invitations,
+    linked_claims,
     logins,
     patients,
     recoveries,
@@ -47,6 +49,7 @@ ROUTES: Final = Routes(
     settings=Settings,
     statuses={
         NO_PATIENT.code: 404,
+        CLAIM_CHANGED.code: 409,
         HAS_OWN_KEY.code: 409,
         HAS_GUARDIAN.code: 409,
         NEEDS_RECEPTION.code: 409,
@@ -56,6 +59,7 @@ ROUTES: Final = Routes(
     jobs=(
         Job("complete", COMPLETION_INTERVAL_S, recoveries.complete_due),
         Job("enrol", COMPLETION_INTERVAL_S, enrolment.advance),
+        Job("linked", COMPLETION_INTERVAL_S, linked_claims.advance),
         Job("expire", EXPIRY_INTERVAL_S, invitations.expire),
     ),
     routes=(
@@ -259,6 +263,23 @@ ROUTES: Final = Routes(
             "recover",
             "Cancel the institution's recovery.",
             body=recoveries.Cancellation,
+            status=204,
+        ),
+        Route(
+            "GET",
+            "linked-claims",
+            linked_claims.worklist,
+            "recover",
+            "List the accounts that patients have claimed through a linked account.",
+            returns=list[linked_claims.Row],
+        ),
+        Route(
+            "POST",
+            "linked-claims",
+            linked_claims.decide,
+            "recover",
+            "Confirm or stop such a claim, or record that the patient has been notified.",
+            body=linked_claims.Decision,
             status=204,
         ),
         Route(

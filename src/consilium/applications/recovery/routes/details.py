@@ -4,22 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import date
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from consilium.appkit import RegisteredPatient
-from consilium.formats import is_deceased, name_of, parts, values
+from consilium.appkit import RegisteredPatient, RouteError
+from consilium.formats import is_deceased, name_of, parts, unstated_number, values
+from consilium.ledger.api import Refused
 
 Text = Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[^\s\x00-\x1f][^\x00-\x1f]*\Z")]
 OptionalText = Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[^\x00-\x1f]*\Z")]
 _FORMER_USES: Final = ("old", "maiden")
+NATIONAL_NUMBER_SYSTEM: Final = "urn:consilium:national-number"
+"""The system of a national number from an identity card, whose issuer reception does not ask for."""
+_NATIONAL_NUMBER_TYPE: Final = {
+    "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "NI"}]
+}
 
 Resource = Mapping[str, Any]
 
 
 class Details(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A patient's name, date of birth and contact details. An empty text means that there is no value."""
+    """A patient's name, date of birth and contact details. An empty text means that there is no value.
+
+    An empty `sex` or `national_number` leaves the stored value as it is.
+    """
 
     given: Text
     family: Text
@@ -29,6 +38,8 @@ class Details(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=T
     street: OptionalText = ""
     postal_code: OptionalText = ""
     city: OptionalText = ""
+    sex: Literal["", "female", "male", "other"] = ""
+    national_number: OptionalText = ""
 
 
 class Person(msgspec.Struct, frozen=True):
@@ -47,6 +58,7 @@ class Person(msgspec.Struct, frozen=True):
     street: str
     postal_code: str
     city: str
+    sex: str
 
 
 def person_of(patient: RegisteredPatient) -> Person:
@@ -67,6 +79,7 @@ def person_of(patient: RegisteredPatient) -> Person:
         street=_joined(address.get("line"), ", "),
         postal_code=values.text(address.get("postalCode")),
         city=values.text(address.get("city")),
+        sex=values.text(resource.get("gender")),
     )
 
 
@@ -84,6 +97,11 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
     if resource.get("birthDate") != details.born.isoformat():
         patient.pop("_birthDate", None)  # It may have the time of birth.
         patient["birthDate"] = details.born.isoformat()
+    if details.sex and resource.get("gender") != details.sex:
+        patient.pop("_gender", None)
+        patient["gender"] = details.sex
+    if details.national_number.strip():
+        _set_national_number(patient, details.national_number)
     for system, value in (("phone", details.phone.strip()), ("email", details.email.strip())):
         contact = _current(patient, "telecom", system)
         if values.text(contact.get("value")) != value:
@@ -107,6 +125,15 @@ def with_details(resource: Resource, details: Details) -> dict[str, Any]:
     if patient != resource:
         patient.pop("text", None)  # The narrative would still have the earlier details.
     return patient
+
+
+def _set_national_number(patient: dict[str, Any], written: str) -> None:
+    """Replace the number that reception has entered. Raises RouteError if it is incomplete or a placeholder."""
+    if (number := unstated_number(written)) is None:
+        refusal = Refused("patients.bad_number", "the number is incomplete, or is a placeholder")
+        raise RouteError(refusal, 400, field="national_number")
+    identifier = {"type": _NATIONAL_NUMBER_TYPE, "system": NATIONAL_NUMBER_SYSTEM, "value": number.text}
+    _replace(patient, "identifier", _current(patient, "identifier", NATIONAL_NUMBER_SYSTEM), identifier)
 
 
 def _current_name(patient: Resource) -> Resource:

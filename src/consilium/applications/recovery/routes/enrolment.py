@@ -32,6 +32,7 @@ from consilium.appkit import (
 )
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY, NEEDS_RECEPTION
+from consilium.applications.recovery.routes import linked_safeguards
 from consilium.applications.recovery.routes.patients import (
     Id,
     account_of,
@@ -94,7 +95,8 @@ async def hand_over(context: Context, request: Request) -> Response:
 
 async def advance(context: JobContext) -> None:
     """Run the background job for managed accounts with an open recovery: back up their sensitivity categories, and hand
-    each account to the patient's device once the device's key is approved.
+    each account to the patient's device once the device's key is approved. It also approves the keys that the
+    institution's patients have announced for their linked accounts.
     """
     proposals_by_stage = {
         ItemId(patient + proposal.key + f" {proposal.ready_ms}".encode(), patient): (patient, proposal)
@@ -121,7 +123,8 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
     is_approved = proposal.proposer == session.identity and proposal.ready_ms is not None
     if (patient_session := await managed_session(context, patient)) is None:
         if is_approved and key in (await session.identity_of(patient)).keys:
-            await _withdraw_proposal(session, patient, key)  # An earlier attempt stopped after the handover.
+            await withdraw_proposal(session, patient, key)  # An earlier attempt stopped after the handover.
+        await linked_safeguards.approve_announced_key(context, patient, proposal)
         return
     stored_claim = await _load_claim(session.identity, patient_session, key) if is_approved else ""
     if not stored_claim:
@@ -139,14 +142,16 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
         ):
             raise NEEDS_RECEPTION()
         encrypted_claim = base64.b64decode(stored_claim.removeprefix(FROM_HOME))
-        await handover.hand_over(patient_session, handover.open_claim(session, encrypted_claim))
+        if await linked_safeguards.may_hand_over(context, patient, key):
+            await handover.hand_over(patient_session, handover.open_claim(session, encrypted_claim))
     except Refused as refusal:
         if nature_of(refusal) is not Nature.FINAL or not refusal.code.startswith(FINAL_ERRORS):
             raise
-    await _withdraw_proposal(session, patient, key)
+    await withdraw_proposal(session, patient, key)
 
 
-async def _withdraw_proposal(session: Session, patient: bytes, key: bytes) -> None:
+async def withdraw_proposal(session: Session, patient: bytes, key: bytes) -> None:
+    """Cancel the institution's proposal of a key, if it is still open."""
     try:
         await client.cancel(session, patient, key)
     except Refused as refusal:

@@ -160,7 +160,7 @@ async def register(context: Context, request: Request) -> Response:
             "resourceType": "Patient",
             "id": f"new-{context.idempotency_key}",
             "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": record_number}],
-            "gender": "unknown",  # US Core requires the element, and reception does not ask for it.
+            "gender": "unknown",  # US Core requires the element, and reception may not know it.
             "_gender": missing_data.unknown(),
         }
         (reference,) = await context.file(with_details(resource, registration))

@@ -19,10 +19,12 @@ from consilium.appkit import (
     Request,
     Response,
     RouteError,
+    identity_documents,
     managed_session,
 )
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.errors import NOT_ENROLLED, WRONG_NUMBER
+from consilium.applications.recovery.routes.linked_safeguards import record_check
 from consilium.applications.recovery.routes.patients import Id, require_own_patient
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session, events_of
 
@@ -45,10 +47,15 @@ class Proposal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The approval number that the patient reads from their new device. It may contain spaces."""
+    """The approval number that the patient reads from their new device. It may contain spaces.
+
+    `document` is the identity document that the approver has checked. The holders of her linked accounts compare it
+    with their registrations, so that she need not show it again.
+    """
 
     patient: Id
     number: Annotated[str, msgspec.Meta(max_length=4 * NUMBER_DIGITS)]
+    document: identity_documents.IdentityDocument | None = None
 
 
 class Cancellation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -140,6 +147,8 @@ async def approve(context: Context, request: Request) -> Response:
     """Approve the recovery whose number the patient has read out."""
     session, patient = context.session, bytes.fromhex(request.value.patient)
     proposal = await find_by_number(session, patient, request.value.number)
+    if request.value.document is not None:
+        await record_check(context, patient, proposal.key, request.value.document)
     if session.identity not in proposal.approved_by:
         await client.approve(session, patient, proposal.key)
     return Response(patients=[patient])
