@@ -53,7 +53,7 @@ BASES: Final[dict[str, str]] = {
 """The readable phrase for each reason why an access request is allowed or denied."""
 
 REASONS: Final[dict[str, str]] = {
-    "birth": "its author enrolled the patient within a year",
+    "birth": "its author enrolled the patient",
     "emergency": "its author declared an emergency within a year",
     "none": "not confirmed: its author had no basis to write to this chart",
     "order": "a provider who treats the patient ordered it",

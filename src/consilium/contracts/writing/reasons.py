@@ -4,6 +4,8 @@ Ended relationships leave the active indexes, so one entry per patient and insti
 the last emergency and the longest-lasting orders. Treatments and emergencies remain a basis for REASON_MS, because
 results and letters arrive late. Enrolment is a basis for the same period, because a newborn is enrolled before any
 treatment is attested. From protocol version 8, a consent to the institution for treatment is a basis while it stands.
+Once the members have listed the providers (version 10), a provider's enrolment stays a basis. Otherwise the first
+records of an admission would be unconfirmed after a claim, because they precede the attested treatment.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel import fields, keys
 from consilium.contracts.kernel.operation import ID_BYTES, Slot
 from consilium.contracts.kernel.switches import has_care_rules
-from consilium.contracts.people import identity, representation
+from consilium.contracts.people import choices, identity, representation
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.state import Overlay, StateReader
@@ -90,12 +92,17 @@ def reason_of(state: StateReader, author: bytes, patient: bytes, time_ms: int) -
     if (
         patient_identity is not None
         and patient_identity.sponsor == author
-        and time_ms < patient_identity.since_ms + REASON_MS
+        and (time_ms < patient_identity.since_ms + REASON_MS or _is_listed_provider(state, author))
     ):
         return Reason("birth", patient)
     if has_care_rules(state, time_ms) and _consents_to_treatment(state, author, patient, time_ms):
         return Reason("treatment", patient)
     return NO_REASON
+
+
+def _is_listed_provider(state: StateReader, author: bytes) -> bool:
+    rule = choices.RULE.get(state)
+    return rule is not None and author in rule.providers
 
 
 def _consents_to_treatment(state: StateReader, author: bytes, patient: bytes, time_ms: int) -> bool:

@@ -4,8 +4,8 @@ Any institution with the role `author` may write to any chart. When a bundle is 
 first basis (reason) that applies: the patient requested it (`patient`); the author manages or represents the
 patient (`representative`); it treats the patient, or did within a year (`treatment`); a party with a basis ordered
 it (`order`); it declared an emergency within a year (`emergency`); or it enrolled the patient within a year, as
-with a newborn (`birth`). Without a basis (`none`), the bundle is still recorded but is *not confirmed*, and readers
-see it separately and last.
+with a newborn, or at any time if the members have listed it as a provider (`birth`). Without a basis (`none`), the
+bundle is still recorded but is *not confirmed*, and readers see it separately and last.
 
 The patient or a representative is notified and can confirm or hide it. Neither changes who may read it.
 
