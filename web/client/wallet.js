@@ -85,6 +85,11 @@ export class Wallet {
     return new Wallet({ ...this.#contents, speaks_for: other });
   }
 
+  /** Derives the wallet for another account of the same person. Nobody else can tell that the two keys belong together. @param {string} account */
+  forLinkedAccount(account) {
+    return Wallet.#of(tagged("consilium/wallet-linked-account/1", this.#root, fromHex(account)), this.label, this.role).speakingFor(account);
+  }
+
   /** The secrets of compartments that it keeps: `compartment`, `epoch`, `secret`. */
   get compartments() {
     return [...this.#contents.compartments];

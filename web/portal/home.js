@@ -44,6 +44,8 @@ export class Home {
   isKept = true;
   /** Whether this login backs up the categories. One with a file or with words does not, because those restore them. */
   mayBackUp = false;
+  /** The home from which the patient has opened this linked account. @type {Home | null} */
+  main = null;
 
   /** @param {Kept} kept @param {Wallet} wallet @param {Uint8Array} secret */
   constructor(kept, wallet, secret) {

@@ -71,6 +71,7 @@ class Portal extends Part {
     this.addEventListener("stir", () => this.#restartIdleTimer()); // A video call sends this event, because its user touches nothing.
     this.addEventListener("patient", (event) => ([this.patient, this.counts] = [(event as CustomEvent<string>).detail, {}]));
     this.addEventListener("counts", (event) => (this.counts = (event as CustomEvent<Counts>).detail));
+    this.addEventListener("account", (event) => this.#switchLogin((event as CustomEvent<Home>).detail).catch((error) => (this.refusal = error)));
     this.addEventListener("lock", () => this.lock());
     addEventListener("pagehide", () => {
       this.shift?.endNow();
@@ -117,7 +118,7 @@ class Portal extends Part {
     void this.#focusHeading();
   }
 
-  async #enterAfterPairing(home: Home): Promise<void> {
+  async #switchLogin(home: Home): Promise<void> {
     if (this.session) this.lock();
     await this.enter(home);
     location.replace("#/");
@@ -228,7 +229,7 @@ class Portal extends Part {
   #content(): unknown {
     const { route: { link, name, path }, session, home } = this;
     if (link !== null) return html`<cs-open token=${link}></cs-open>`;
-    if (name === "join") return keyed(path[0], html`<cs-scanned code=${path[0] ?? ""} .enter=${(paired: Home) => this.#enterAfterPairing(paired)}></cs-scanned>`);
+    if (name === "join") return keyed(path[0], html`<cs-scanned code=${path[0] ?? ""} .enter=${(paired: Home) => this.#switchLogin(paired)}></cs-scanned>`);
     if (this.isLoggingIn) return html`<p class="busy" role="status">${t("shell.loading")}</p>`;
     const page = this.#page;
     if (page) {

@@ -31,6 +31,9 @@ export function replaceKeys(session: Session, home: Home): Promise<void> {
       await home.keepThings(NEXT_WALLET, () => ({ file, secret }));
     };
     try {
+      // The linked accounts go first, because only the old wallet can derive their old keys.
+      await save(fresh);
+      await (await import("./linked-claims.ts")).replaceLinkedKeys(session, home, fresh);
       await adopt(session, home, await removeDevice(session, fresh, save));
     } catch (error) {
       // The ledger may have accepted the keys although its answer was lost.

@@ -61,13 +61,17 @@ export async function acceptOffer(session: Session, offer: AccountOffer | Device
   require(offer.kind === "claim" || offer.kind === "recovery", "portal.pairing_invalid");
   const label = Array.from(offer.name).slice(0, LABEL_CHARS_MAX).join("");
   const wallet = (await Wallet.create(label, "patient")).speakingFor(offer.account);
-  const proof = newKeyProof(session.chainId, wallet, offer.generation);
-  const keys = { patient: offer.account, key: wallet.signingKey, encryption_key: wallet.encryptionKey, proof };
-  return offer.kind === "claim" ? claim(session, offer, wallet, keys) : { wallet, answer: keys };
+  if (offer.kind === "recovery") return { wallet, answer: provedKeys(session, wallet, offer.generation) };
+  const { wallet: claimingWallet, sealed } = await claimWith(session, offer, wallet);
+  return { wallet: claimingWallet, answer: { sealed } };
 }
 
+const provedKeys = (session: Session, wallet: Wallet, generation: number): object =>
+  ({ patient: wallet.identity, key: wallet.signingKey, encryption_key: wallet.encryptionKey, proof: newKeyProof(session.chainId, wallet, generation) });
+
 /** Makes a new key for each compartment, and encrypts the claim for the institution (client/operations/consent/handover.py). */
-async function claim(session: Session, offer: AccountOffer, wallet: Wallet, keys: object): Promise<Acceptance> {
+export async function claimWith(session: Session, offer: Pick<AccountOffer, "institution" | "generation" | "compartments">, wallet: Wallet): Promise<{ wallet: Wallet; sealed: string }> {
+  const keys = provedKeys(session, wallet, offer.generation);
   const encryptionKeys = new Map<string, Promise<string>>();
   const encryptionKeyOf = (id: string): Promise<string> => {
     if (!encryptionKeys.has(id)) encryptionKeys.set(id, session.state("identity", id).then((known) => known.encryption_key));
@@ -83,5 +87,5 @@ async function claim(session: Session, offer: AccountOffer, wallet: Wallet, keys
   }));
   const plain = new TextEncoder().encode(JSON.stringify({ ...keys, compartments: made.map((one) => one.claimed) }));
   const sealed = toBase64(sealTo(fromHex(await encryptionKeyOf(offer.institution)), plain));
-  return { wallet: wallet.keeping(...made.map((one) => one.kept)), answer: { sealed } };
+  return { wallet: wallet.keeping(...made.map((one) => one.kept)), sealed };
 }

@@ -49,11 +49,14 @@ export async function ensureBackup(session: Session, home: Home): Promise<void> 
   });
 }
 
-/** Finishes in the background what unreachable custodians have left undone. Whatever fails is repeated at the next login. */
+/** Finishes in the background what unreachable custodians have left undone, and claims the linked accounts. Whatever fails is repeated at the next login. */
 export async function maintain(session: Session, home: Home): Promise<void> {
   const deliver = async (): Promise<void> => {
     await deliverShares(session);
     await home.owing(false);
   };
-  await Promise.allSettled([home.kept.owes && deliver(), home.mayBackUp && ensureBackup(session, home)]);
+  const claimLinked = async (): Promise<void> => {
+    if ((await session.state("account", session.identity))?.manager === null) await (await import("./linked-claims.ts")).claimLinkedAccounts(session, home);
+  };
+  await Promise.allSettled([home.kept.owes && deliver(), home.mayBackUp && ensureBackup(session, home), home.isKept && claimLinked()]);
 }

@@ -4,8 +4,8 @@ import { html } from "lit";
 import { identityCall } from "consilium-web/portal/account/identity-call.ts";
 import { openRecoveries } from "consilium-web/portal/account/recoveries.ts";
 import { type Hooks, loadHook } from "consilium-web/portal/parts/hooks.ts";
-import { actionButton, backLink, form, formatTime, summaryList, t, tag, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
-import { nameOrId } from "./desk.ts";
+import { actionButton, backLink, form, formatTime, type FormValues, InputError, summaryList, t, tag, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { nameOrId, textField } from "./desk.ts";
 
 interface Row {
   patient: string;
@@ -21,6 +21,15 @@ interface Row {
 const patientOf = (row: Row): string => nameOrId(row.name, row.patient);
 const proposerOf = (row: Row): string => row.proposer_name || t("recoveries.guardian");
 const statusOf = (row: Row): string => t(row.ready_ms === null ? "recoveries.unapproved" : "recoveries.waiting");
+
+/** Returns the identity document that the approver has copied, or null if they have left its fields empty. */
+function documentOf(values: FormValues): object | null {
+  const details = Object.fromEntries(["given", "family", "born", "national_number"].map((name) => [name, values.text(name)]));
+  if (!Object.values(details).some(Boolean)) return null;
+  const missingField = ["given", "family", "born"].find((name) => !details[name]);
+  if (missingField) throw new InputError(t("recoveries.document.incomplete"), missingField);
+  return details;
+}
 
 class RecoveriesPage extends WorkPage {
   protected readonly application = "recovery";
@@ -85,15 +94,18 @@ class RecoveriesPage extends WorkPage {
       ${summaryList([[t("reception.patient"), patientOf(row)], [t("recoveries.proposer"), proposerOf(row)], [t("recoveries.started"), formatTime(row.proposed_ms)]])}
       <p>${t(row.name ? "recoveries.check" : "recoveries.check.stranger")} ${t("recoveries.check.device")}</p>
       ${this.#videoCheck(row)}
-      <p>${t("recoveries.effect")}</p>
+      <p>${t("recoveries.effect")}</p><p>${t("recoveries.document.why")}</p>
       ${form({
         button: t("recoveries.approve"),
         fields: [
           { name: "number", label: t("recoveries.number"), hint: t("recoveries.number.hint"), maxLength: 24 },
+          ...["given", "family"].map((name) => ({ ...textField(name, t(`reception.${name}`)), optional: true })),
+          { name: "born", type: "date", label: t("reception.born"), optional: true },
+          { name: "national_number", label: t("recoveries.nationalNumber"), maxLength: 100, optional: true },
           { name: "checked", type: "checkbox", label: t("recoveries.checked") },
         ],
         submit: async (values, key) => {
-          await this.api.post("approvals", { patient: row.patient, number: values.text("number") }, key);
+          await this.api.post("approvals", { patient: row.patient, number: values.text("number"), document: documentOf(values) }, key);
           await this.navigate("#/recoveries", t("recoveries.approved"));
         },
       })}`;
