@@ -7,16 +7,21 @@ import itertools
 import json
 import sys
 import traceback
+from datetime import UTC, datetime
 from functools import partial
 from unittest.mock import patch
 
 from nacl.utils import random
 
 from consilium import sdk
+from consilium.applications.prescription.tests import messages as orders, simulation as prescriptions
+from consilium.client.discovery import messages
+from consilium.client.discovery.calls import Members
 from consilium.client.operations.consent import sharing
+from consilium.client.wallet import Wallet
 from consilium.contracts.access import treatment
-from consilium.database import open_database
-from consilium.database.exchange import matches, registrations
+from consilium.database import open_database, referrals
+from consilium.database.exchange import matches, registrations, schema
 from consilium.database.exchange.forms import Form
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.choice_forms import ChoiceForms
@@ -26,6 +31,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.directory import Directory
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, operations, people
+from consilium.testkit.simulation.actions.referrals import REFERRAL_CATEGORY
 from consilium.testkit.simulation.callers import HttpRefusal
 
 HOSPITALS = NORTH, SOUTH, EAST = "North", "South", "East"
@@ -101,10 +107,12 @@ class Region:
             for match in self.transact(hospital, matches.of_account, self.account(hospital, patient))
         )
 
-    async def choose(self, hospital, patient, decision):
+    async def choose(self, hospital, patient, decision, evidence="signed", days_ago=0):
         session, account = self.member(hospital).session, self.account(hospital, patient)
         with self.database(hospital) as database:
-            form = Form(random(16), account, decision, session.clock_ms, "signed", "Rosa")
+            form = Form(
+                random(16), account, decision, session.clock_ms - days_ago * DAY_S * 1_000, evidence, "Rosa"
+            )
             form = await ChoiceForms(session, database).record(form)
         await self.wait()
         return form
@@ -366,10 +374,163 @@ async def a_treatment_is_renewed_during_a_stay_and_ends_after_it(region):
     assert not await region.is_treated(olga, by=NORTH, at=SOUTH)
 
 
+async def a_confidential_patients_refusal_spreads_without_naming_her_hospital(region):
+    tilda = Patient("Tilda", "Ravenscroft", "19810426")
+    await region.admit(tilda, East="Latex")
+    await region.send(SOUTH, tilda, extra=["ARV|1|A|OO"])
+    await region.wait()
+    await region.choose(SOUTH, tilda, "refused", "imported")
+    await region.admit(tilda, North="")
+    choice = await sharing.choice_of(region.member(NORTH).session, region.account(NORTH, tilda))
+    assert (choice.decision, choice.recorded_by, await region.allergies(NORTH, tilda)) == (
+        "refused",
+        None,
+        [],
+    )
+    await sdk.erasure.request(region.own_session(SOUTH, tilda), "consent-withdrawn")
+    await region.wait(20)
+    region.transact(NORTH, lambda transaction: transaction.execute(schema.ANNOUNCED_TERMS.delete()))
+    await region.admit(tilda, North="")
+    assert await region.decisions(tilda, [NORTH, EAST]) == ["refused"] * 2
+
+
+async def a_hospital_that_is_still_indexing_is_asked_again(region):
+    region.transact(SOUTH, schema.put_setting, schema.NEEDS_INDEXING, "yes")
+    wanda = Patient("Wanda", "Kowalczyk", "19470715")
+    await region.admit(wanda, North="")
+    account, south = region.account(NORTH, wanda), region.member(SOUTH).session
+    status = await region.world.http("North-doctor").post(
+        f"/staff/charts/{account.hex()}", {"automated": False}
+    )
+    assert status.accepted().json["exchange"]["not_searched"] == [SOUTH]
+    region.transact(SOUTH, schema.put_setting, schema.NEEDS_INDEXING, "")
+    await region.wait(70)
+    registration = region.transact(NORTH, registrations.find, account)
+    assert not registration.results[south.identity].is_provisional
+    await (await Members.of(south)).call(region.member(NORTH).session.identity, messages.SearchAgain(account))
+    assert region.transact(NORTH, registrations.find, account).round == registration.round
+
+
+async def a_treatment_that_she_has_ended_returns_only_with_newer_care(region):
+    sonja = Patient("Sonja", "Delacroix", "19690303")
+    await region.admit(sonja, South="Penicillin", North="")
+    session = region.own_session(SOUTH, sonja)
+    index = await session.state(treatment.TREATING, session.identity, region.member(NORTH).session.identity)
+    await session.act("treatment.end", treatment.EndTreatment(index.relationships[0]), certified=True)
+    region.transact(NORTH, registrations.search_again, region.account(NORTH, sonja), session.clock_ms)
+    await region.wait()
+    assert not await region.is_treated(sonja, by=NORTH, at=SOUTH)
+    await region.send(NORTH, sonja, visit="V2")
+    await region.wait()
+    assert await region.is_treated(sonja, by=NORTH, at=SOUTH)
+
+
+async def undoing_a_link_returns_medication_decisions_to_both_prescribers(region):
+    await prescriptions.Open.ensure(region.world)
+    petra = Patient("Petra", "Silvestri", "19530812")
+    await region.admit(petra, North="", South="")
+    north, south = (region.world.http(f"{hospital}-prescriber") for hospital in (NORTH, SOUTH))
+    accounts = region.account(NORTH, petra), region.account(SOUTH, petra)
+    order = orders.order(
+        accounts[1], region.world.model.now_ms(), medicationCodeableConcept={"text": "Ramipril 5 mg"}
+    )
+    (await south.post("/fhir/MedicationRequest", order)).accepted()
+    await region.wait()
+    found = (await north.get(f"/fhir/MedicationRequest?patient={accounts[0].hex()}")).accepted().json
+    record = f"MedicationRequest/{orders.of_type(found, 'MedicationRequest')[0]['id']}"
+    decision = {"patient": accounts[0].hex(), "record": record, "kind": "stop", "reason": "Angioedema"}
+    (await north.post("/apps/prescription/decisions", decision)).accepted()
+    await region.wait(30)
+    region.transact(NORTH, matches.undo, *accounts, "Rosa", region.member(NORTH).session.clock_ms)
+    await region.wait()
+    assert (
+        "Your decision to stop Ramipril 5 mg" in (await north.get("/staff/inbox?limit=100")).accepted().text
+    )
+    assert "meant for another person" in (await south.get("/staff/inbox?limit=100")).accepted().text
+
+
+async def a_guardian_learns_nothing_of_a_confidential_visit(region):
+    lena, guardian = Patient("Lena", "Oberhauser", "19990622"), Wallet.create("Guardian", "patient")
+    await region.admit(lena, North="Latex")
+    await sdk.records.enrol(region.member(NORTH).session, "patient", guardian)
+    session = region.own_session(NORTH, lena)
+    until_ms = (
+        int(
+            datetime(
+                datetime.fromtimestamp(session.clock_ms / 1_000, UTC).year + 2, 1, 1, tzinfo=UTC
+            ).timestamp()
+        )
+        * 1_000
+    )
+    await sdk.representation.appoint(
+        session, await sdk.representation.appointment(session, guardian.identity, "guardian", until_ms)
+    )
+    await region.send(SOUTH, lena, extra=["PD1||||||||||||Y"])
+    await region.wait()
+    await region.choose(SOUTH, lena, "agreed")
+    assert (region.states(NORTH, lena), region.states(SOUTH, lena)) == ([], [])
+
+
+async def a_referral_proceeds_once_the_desk_has_recorded_her_agreement(region):
+    teresa, doctor = Patient("Teresa", "Kowalczyk", "19580412"), region.world.http(f"{NORTH}-doctor")
+    await region.admit(teresa, North="Penicillin")
+    request = {
+        "resourceType": "ServiceRequest",
+        "status": "active",
+        "intent": "order",
+        "category": [REFERRAL_CATEGORY],
+        "code": {"text": "Cardiology opinion"},
+        "subject": {"reference": f"Patient/{region.account(NORTH, teresa).hex()}"},
+        "performer": [{"reference": f"Organization/{region.member(SOUTH).session.identity.hex()}"}],
+    }
+    (await doctor.post("/fhir/ServiceRequest", request)).accepted()
+    await region.wait()
+    assert '"waiting"' in (await doctor.get("/staff/referrals?role=sender")).accepted().text
+    assert "Cardiology opinion" not in await region.inbox(SOUTH)
+    await region.choose(NORTH, teresa, "agreed")
+    await region.wait()
+    assert "Cardiology opinion" in await region.inbox(SOUTH)
+    (referral,) = region.transact(NORTH, referrals.of_patient, region.account(NORTH, teresa))
+    assert (referral.is_waiting, referral.needs) == (False, ())
+    treated = [await region.is_treated(teresa, by=hospital, at=NORTH) for hospital in HOSPITALS]
+    assert treated == [True, True, False]
+    await region.pass_days(35)
+    assert await region.is_treated(teresa, by=SOUTH, at=NORTH)
+
+
+async def a_family_doctor_is_warned_before_a_permit_ends_and_when_it_is_withdrawn(region):
+    ada, north = Patient("Ada", "Wintermere", "19441102"), region.member(NORTH).session
+    await region.admit(ada, South="Penicillin")
+    account, own_session = region.account(SOUTH, ada), region.own_session(SOUTH, ada)
+
+    async def permit(days):
+        until_ms = north.clock_ms + days * DAY_S * 1_000
+        await sdk.consent.grant(own_session, north.identity, ["TREAT"], not_after_ms=until_ms)
+        await region.wait()
+
+    async def warnings():
+        items = json.loads(await region.inbox(NORTH))["items"]
+        return [item["kind"] for item in items if item["patient"]["id"] == account.hex()]
+
+    await permit(14)
+    doctor = region.world.http(f"{NORTH}-doctor")
+    (await doctor.put(f"/staff/following/{account.hex()}", {})).accepted()
+    assert await warnings() == []
+    await region.pass_days(10)
+    await region.wait(30)
+    assert await warnings() == ["sharing-ending"]
+    await permit(60)
+    assert await warnings() == []
+    await region.choose(SOUTH, ada, "refused")
+    assert await warnings() == ["sharing-ended"]
+
+
 SCENARIOS = {
     "opt-in": (
         one_agreement_shows_both_other_hospitals_and_one_refusal_ends_it,
         an_agreement_reaches_a_hospital_that_registers_her_later,
+        a_referral_proceeds_once_the_desk_has_recorded_her_agreement,
+        a_family_doctor_is_warned_before_a_permit_ends_and_when_it_is_withdrawn,
         an_emergency_doctor_gets_all_accounts_of_a_patient_who_was_never_asked,
         an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
     ),
@@ -381,6 +542,11 @@ SCENARIOS = {
         a_confidential_visit_and_a_block_answer_none,
         a_hospital_that_was_down_is_searched_when_it_returns,
         a_restore_and_an_erasure_leave_the_other_links_working,
+        a_confidential_patients_refusal_spreads_without_naming_her_hospital,
+        a_hospital_that_is_still_indexing_is_asked_again,
+        a_treatment_that_she_has_ended_returns_only_with_newer_care,
+        undoing_a_link_returns_medication_decisions_to_both_prescribers,
+        a_guardian_learns_nothing_of_a_confidential_visit,
         a_treatment_is_renewed_during_a_stay_and_ends_after_it,
     ),
 }

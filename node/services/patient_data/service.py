@@ -410,7 +410,7 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         referrals,
         staff_merges,
     )
-    from consilium.database.exchange import registrations
+    from consilium.database.exchange import exports
     from consilium.ingest.review import correction_requests
     from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
@@ -438,7 +438,7 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("inbox", section, json_value(value))
     for section, value in referrals.export(transaction, patient):
         yield DataItem("referrals", section, json_value(value))
-    for section, value in registrations.export(transaction, patient):
+    for section, value in exports.export(transaction, patient):
         yield DataItem("sharing", section, json_value(value))
     for merged_account in staff_merges.other_accounts(transaction, patient):
         yield DataItem("merges", "accounts", json_value(merged_account))

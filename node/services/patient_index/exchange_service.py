@@ -99,7 +99,7 @@ class ExchangeService:
         self, transaction: DatabaseTransaction, member: bytes, digest: bytes, request: messages.Request
     ) -> object:
         from consilium.client.discovery import messages
-        from consilium.database.exchange import announcements
+        from consilium.database.exchange import announcements, registrations
         from consilium.node.services.patient_index import emergency_searches
         from consilium.node.services.patient_index.provider_links import LinkRequests
         from consilium.node.services.patient_index.searches import Searcher
@@ -114,25 +114,28 @@ class ExchangeService:
         match request:
             case messages.Search():
                 self._budgets.spend(transaction, member, "searches", now_ms)
-                return Searcher(transaction, state, wallet, requests.chain_id, member, digest, now_ms).answer(
-                    request
+                searcher = Searcher(transaction, state, wallet, requests.chain_id, member, digest, now_ms)
+                return messages.Reply(
+                    searcher.answer(request), registrations.is_complete(transaction, now_ms)
                 )
             case messages.EmergencySearch():
                 emergency_searches.require_clinician(state, request, member, now_ms)
                 self._budgets.spend(transaction, member, EMERGENCY_SEARCHES, now_ms)
                 entry = LookupLogEntry(now_ms, member, request.clinician)
-                return emergency_searches.answer(transaction, state, wallet.identity, request, digest, entry)
+                box = emergency_searches.answer(transaction, state, wallet.identity, request, digest, entry)
+                return messages.Reply(box, registrations.is_complete(transaction, now_ms))
             case messages.Announce():
                 # Agreements must not use up the budget that a refusal needs.
                 self._budgets.spend(
                     transaction, member, "refusals" if request.query else "agreements", now_ms
                 )
-                announcements.store(transaction, member, request)
+                announcements.store(transaction, member, request, now_ms)
             case messages.CompleteLink():
                 links.complete(request)
             case messages.EndLink():
                 links.end(request)
             case messages.SearchAgain():
+                self._budgets.spend(transaction, member, "reviews", now_ms)
                 links.search_again(request)
         return None
 

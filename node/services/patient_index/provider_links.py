@@ -11,11 +11,12 @@ from consilium.client.linking import document
 from consilium.client.linking.document import Link
 from consilium.client.operations.identity.attestation import attest
 from consilium.client.wallet import Wallet
-from consilium.contracts.access.provider_rules import witnesses_of
 from consilium.contracts.people import choices
 from consilium.contracts.people.attestation import Attestation
-from consilium.database import DatabaseTransaction, people
+from consilium.contracts.writing.provider_rules import witnesses_of
+from consilium.database import DatabaseTransaction, people, referrals
 from consilium.database.exchange import matches, registrations, work
+from consilium.formats.fhir.referrals import OPEN_STATES
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
@@ -60,21 +61,36 @@ class LinkRequests:
             matches.save(self.transaction, replace(match, state="rejected", record=b"", end=b""))
 
     def search_again(self, request: messages.SearchAgain) -> None:
-        """Queue a search, if this institution has searched for the account before or knows of the match."""
+        """Queue a search, if this institution knows of a possible match at the member.
+
+        Otherwise any member could have the account searched for, and compare its locators with those of others.
+        """
         registration = registrations.find(self.transaction, request.account)
         known_members = {match.member for match in matches.of_account(self.transaction, request.account)}
-        if registration is not None and self.member in {*registration.results, *known_members}:
+        result = registration and registration.results.get(self.member)
+        if self.member in known_members or (result and result.grade != "none"):
             registrations.search_again(self.transaction, request.account, self.now_ms)
 
     def witness(self, request: messages.Witness) -> Attestation:
-        """Co-sign a treatment by the account's holder, or by a linked provider with which the patient shares."""
+        """Co-sign a treatment by the account's holder, or by a linked or referred-to provider with which she shares."""
         state, account = self.state, request.treatment.patient
-        is_allowed = choices.holder_of(state, account) == self.member or self._is_shared(
-            account, request.link
+        is_allowed = choices.holder_of(state, account) == self.member or (
+            self._is_shared(account, request.link) if request.link else self._is_referred(account)
         )
         if not is_allowed or self.wallet.identity not in witnesses_of(state, account):
             raise Refused("discovery.not_witnessed", account.hex())
         return attest(self.chain_id, self.member, "treatment.attest", request.treatment, self.wallet)
+
+    def _is_referred(self, account: bytes) -> bool:
+        """Return whether this institution has sent the member a referral that is still open, and is not sensitive."""
+        accounts = people.person_in(self.transaction, account, self.state).accounts
+        return permissions.shares_with(self.state, accounts, self.member, self.now_ms) and any(
+            (referral.role, referral.peer) == ("sender", self.member)
+            and (progress := referral.progress) is not None
+            and progress.state in OPEN_STATES
+            and not progress.request.is_sensitive
+            for referral in referrals.of_patient(self.transaction, account)
+        )
 
     def _is_shared(self, account: bytes, encoded_link: bytes) -> bool:
         state, link = self.state, self._verified(encoded_link)

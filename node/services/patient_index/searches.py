@@ -121,7 +121,8 @@ class Searcher:
             and choices.holder_of(state, patient.account) == self.wallet.identity
             and identity.standing(state, patient.account) is None
             and not patient_erased(state, patient.account)
-            and permissions.is_sharing(state, [*person.accounts, query.account])
+            and permissions.may_answer(state, person.accounts, query.account)
+            and not (query.is_private and permissions.is_represented(state, person.accounts, self.now_ms))
             and not permissions.denies(state, person.accounts, self.member, self.now_ms)
         )
 

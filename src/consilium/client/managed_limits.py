@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consilium.contracts.access.consent import GrantConsent
-from consilium.contracts.access.provider_rules import permits_everybody
+from consilium.contracts.writing.provider_rules import permits_everybody
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation

@@ -18,7 +18,6 @@ from consilium.contracts.access import (
     emergency,
     lost_keys,
     mandates,
-    provider_rules,
     readings,
     relatives,
     representatives_consent,
@@ -84,7 +83,15 @@ from consilium.contracts.records import (
     records,
     takeover,
 )
-from consilium.contracts.writing import amended, contributions, corrections, segments, standing, writing
+from consilium.contracts.writing import (
+    amended,
+    contributions,
+    corrections,
+    provider_rules,
+    segments,
+    standing,
+    writing,
+)
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX, OperationContext

@@ -96,12 +96,14 @@ class ChoiceForms:
         now_ms = self._institution.clock_ms
         with self._database.write() as transaction:
             forms.save(transaction, form)
-            is_desk_agreement = (
-                form.decision == AGREED and form.state == "recorded" and form.evidence != "imported"
-            )
-            if is_desk_agreement and registrations.find(transaction, form.account) is not None:
+            asks_for_search = form.decision == AGREED and form.evidence != "imported"
+            if (
+                form.state == "recorded"
+            ):  # An older patient may have no registration yet, and her choice needs one.
                 registrations.change(
-                    transaction, form.account, lambda stored: registrations.with_search(stored, now_ms)
+                    transaction,
+                    form.account,
+                    lambda stored: registrations.with_search(stored, now_ms) if asks_for_search else stored,
                 )
             work.request(transaction, form.account)
 

@@ -16,10 +16,10 @@ from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, committed, person, signed
+from consilium.cli.consent.choice_files import imported_choice
 from consilium.cli.consent.conditions import custodian_clients, report_undelivered
 from consilium.cli.consent.options import CategoryWallet, CheckOption
 from consilium.cli.context.nodes import Target
-from consilium.cli.sharing.consent_files import imported_choice
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.crypto.obligations import open_conditions
 from consilium.client.operations.consent import consent as consenting

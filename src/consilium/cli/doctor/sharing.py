@@ -14,10 +14,11 @@ from consilium.client.certified_state import CertifiedState, judge_all
 from consilium.client.events import events_of
 from consilium.client.rpc import RpcClient
 from consilium.config.addresses import own_tls, own_token, rpc_url
-from consilium.config.institution_wallet import open_wallet, wallet_path
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import wallet_path
 from consilium.contracts.access import consent, treatment
-from consilium.contracts.access.provider_rules import permits_everybody
 from consilium.contracts.people import choices, identity
+from consilium.contracts.writing.provider_rules import permits_everybody
 from consilium.database.layout import was_created
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused

@@ -14,8 +14,9 @@ from consilium.appkit.cli.output import Answer, example, one_line, plural, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.timestamps import when
+from consilium.cli.context.audit import audit_trail_of, reviewer_of
 from consilium.cli.gateway.database import database_of
-from consilium.cli.records.review import By, audit_trail_of, connect, reviewer_of
+from consilium.cli.records.review import By, connect
 
 if TYPE_CHECKING:
     from consilium.database.staff_merges import Merge

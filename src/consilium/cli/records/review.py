@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import getpass
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from enum import StrEnum
@@ -20,6 +19,7 @@ from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, one
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.timestamps import when
+from consilium.cli.context.audit import audit_trail_of, reviewer_of
 from consilium.cli.context.nodes import target, wallet_of
 from consilium.cli.gateway.database import database_of
 from consilium.client.user_files import read_given, write_new
@@ -32,8 +32,6 @@ from consilium.runtime.files import SECRET_MODE
 if TYPE_CHECKING:
     from consilium.database import Database
     from consilium.gateway.app.sidecar import SidecarConnections
-    from consilium.gateway.audit.trail import AuditTrail
-    from consilium.gateway.review.actions import Reviewer
     from consilium.gateway.review.service import ReviewService
     from consilium.ingest.review.items import Item
 
@@ -342,28 +340,6 @@ def _service(database: Database, reviewer_name: str) -> ReviewService:
     from consilium.ingest.review.store import ReviewQueue
 
     return ReviewService(ReviewQueue(database), reviewer_of(reviewer_name), audit_trail_of(database))
-
-
-def reviewer_of(name: str) -> Reviewer:
-    """Return the user who runs the command, with the name that they have given."""
-    from consilium.gateway.review.actions import Reviewer
-
-    try:
-        user = f"user {getpass.getuser()}"
-    except (KeyError, OSError):  # A container's user may have no name.
-        user = "an unnamed user"
-    return Reviewer(f"{one_line(name)}, as {user}" if name else user)
-
-
-def audit_trail_of(database: Database) -> AuditTrail | None:
-    """Return the institution's audit trail. A running gateway delivers its events later."""
-    from consilium.gateway.audit.trail import AuditTrail
-
-    config, wallet = database.config, database.wallet
-    if config is None or wallet is None:
-        return None
-    has_feed, has_log = bool(config.telemetry.audit_address), config.gateway.keeps_audit_log
-    return AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
 
 
 @asynccontextmanager

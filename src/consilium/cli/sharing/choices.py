@@ -13,9 +13,10 @@ from consilium.appkit.cli.output import Answer
 from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.signing import Second, SecondSignature, Signer, anybody, committed, nobody, signed
 from consilium.appkit.cli.timestamps import when
+from consilium.cli.context.audit import reviewer_of
+from consilium.cli.context.exchange_store import audit, exchange_database
 from consilium.cli.context.nodes import Target
-from consilium.cli.records.review import By, reviewer_of
-from consilium.cli.sharing.store import audit, exchange_database
+from consilium.cli.records.review import By
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.consent import sharing
 from consilium.client.session import Session, new_id
@@ -75,7 +76,7 @@ async def agree(
         if is_cosigned:
             raise Refused("cli.bad_value", "only an institution's record of an agreement takes a co-signer")
         return await _choose_with_key(session, patient or session.identity, AGREED, keep_permits=False)
-    form = _form(session, patient, AGREED, evidence, reference, by, keep_permits=False)
+    form = await _form(session, patient, AGREED, evidence, reference, by, keep_permits=False)
     with exchange_database(chosen) as database:
         if is_cosigned:
             return await _record_cosigned(session, database, form, second, by)
@@ -104,7 +105,7 @@ async def refuse(
         return await _choose_with_key(
             session, patient or session.identity, REFUSED, keep_permits=keep_permits
         )
-    form = _form(session, patient, REFUSED, evidence, reference, by, keep_permits=keep_permits)
+    form = await _form(session, patient, REFUSED, evidence, reference, by, keep_permits=keep_permits)
     with exchange_database(chosen) as database:
         return await _record(session, database, form, by)
 
@@ -191,7 +192,7 @@ async def _choose_with_key(
     return Answer(json_output, f"The patient has {decision} to share her records.")
 
 
-def _form(
+async def _form(
     session: Session,
     patient: bytes | None,
     decision: Decision,
@@ -207,11 +208,13 @@ def _form(
         raise Refused("cli.bad_value", "give --patient, or the patient's own --wallet")
     if len(reference) > REFERENCE_CHARS_MAX:
         raise Refused("cli.bad_value", f"--reference: use at most {REFERENCE_CHARS_MAX} characters")
+    # This choice is newer than the one in force, even if this machine's clock is behind.
+    current = await sharing.choice_of(session, patient)
     return Form(
         new_id(),
         patient,
         decision,
-        session.clock_ms,
+        max(session.clock_ms, current.chosen_ms + 1 if current else 0),
         evidence.value,
         reviewer_of(name).name,
         reference=reference,

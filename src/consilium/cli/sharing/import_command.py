@@ -12,9 +12,9 @@ from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, one_line, plural
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import institution, signed
+from consilium.cli.context.exchange_store import audit, exchange_database, has_gateway
 from consilium.cli.records.review import By
 from consilium.cli.sharing.choices import require_sharing_version
-from consilium.cli.sharing.store import audit, exchange_database, has_gateway
 from consilium.client.session import Session
 from consilium.config.sections.values import time_zone_of
 from consilium.formats import strict

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import operator
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, plural
 from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import institution, signed
+from consilium.cli.context.exchange_store import audit, exchange_database, has_gateway
 from consilium.cli.records.review import By
-from consilium.cli.sharing.store import audit, exchange_database, has_gateway
 from consilium.client.operations.consent import sharing
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 from consilium.runtime.transient_errors import is_transient_error
 
 if TYPE_CHECKING:
@@ -22,8 +25,7 @@ if TYPE_CHECKING:
     from consilium.ingest.matching.journal import IntakeJournal
 
 ACCOUNTS_AT_ONCE: Final = 16
-POLL_INTERVAL_S: Final = 2.0
-STALL_S_MAX: Final = 120.0
+PROGRESS_WAIT: Final = Retry(first_s=2.0, within_s=120.0)
 """The command stops waiting if the gateway indexes nobody for this long."""
 OUTCOMES: Final = ("linked", "doubtful", "refused", "searched", "indexed", "waiting")
 
@@ -56,6 +58,8 @@ async def index(
         if accounts and not dry_run:
             await audit(database, f"indexing of {plural(len(accounts), 'registration')}: started", by)
             failed_count = await _queue_all(session, journal, accounts, report)
+        if not dry_run:
+            await database.run(exchange_backfill.note_all_queued, journal)
         if rule is None:
             report.note("The gateway indexes nobody until the members have chosen a default for sharing.")
         elif not dry_run and (await _outcome_counts(database))["waiting"]:
@@ -97,15 +101,17 @@ async def _queue_all(
 
 
 async def _wait_for_gateway(database: Database, report: Report) -> None:
-    loop = asyncio.get_running_loop()
-    total = lowest_count = (await _outcome_counts(database))["waiting"]
-    progress_s = loop.time()
+    async def waiting_count() -> int:
+        return (await _outcome_counts(database))["waiting"]
+
+    total = lowest_count = await waiting_count()
     with report.progress("Indexing") as advance:
-        while lowest_count and loop.time() < progress_s + STALL_S_MAX:
-            await asyncio.sleep(POLL_INTERVAL_S)
-            if (waiting_count := (await _outcome_counts(database))["waiting"]) < lowest_count:
-                lowest_count, progress_s = waiting_count, loop.time()
-            advance(total - lowest_count, total)
+        while lowest_count:
+            count = await PROGRESS_WAIT.poll(waiting_count, partial(operator.gt, lowest_count))
+            if count >= lowest_count:
+                break
+            advance(total - count, total)
+            lowest_count = count
     if lowest_count:
         report.note("The gateway makes no progress at present. `consilium jobs items` shows its errors.")
 

@@ -13,9 +13,10 @@ from consilium.appkit.cli.output import Answer, one_line, plural, table
 from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.timestamps import when
+from consilium.cli.context.audit import reviewer_of
+from consilium.cli.context.exchange_store import audit, exchange_database
 from consilium.cli.context.nodes import target
-from consilium.cli.records.review import By, reviewer_of
-from consilium.cli.sharing.store import audit, exchange_database
+from consilium.cli.records.review import By
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:

@@ -75,14 +75,21 @@ Partials: TypeAlias = Annotated[list[Partial], Meta(min_length=LOCATORS, max_len
 
 
 class Search(_Request, frozen=True):
-    """Asks whether the addressee knows a patient. The answer is a `Box` (`queries.open_answer`)."""
+    """Asks whether the addressee knows a patient. The answer is a `Reply`."""
 
     locators: Locators
     query: Box
 
 
+class Reply(msgspec.Struct, frozen=True):
+    """The encrypted answer to a search. Unless the index `is_complete`, the answer *none* may be wrong."""
+
+    box: Box
+    is_complete: bool
+
+
 class EmergencySearch(_Request, frozen=True):
-    """Asks for a patient's accounts on behalf of a licensed clinician. The answer is a `Box`."""
+    """Asks for a patient's accounts on behalf of a licensed clinician. The answer is a `Reply`."""
 
     locators: Locators
     query: Box

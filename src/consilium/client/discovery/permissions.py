@@ -11,7 +11,7 @@ from consilium.contracts.access.decision import Question, opinion_of
 from consilium.contracts.access.facts import gather
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.compartments import is_general
-from consilium.contracts.people import choices, preferences
+from consilium.contracts.people import choices, preferences, representation
 from consilium.contracts.people.choices import AGREED, REFUSED, Choice, Choices
 from consilium.contracts.records import records
 from consilium.ledger.state import StateReader
@@ -27,15 +27,23 @@ def own_choice(state: StateReader, account: bytes) -> Choice | None:
 
 
 def prevailing(recorded_choices: Iterable[Choice | None]) -> Choice | None:
-    """Return the newest of a person's choices, unless it is an agreement that cannot lift an earlier refusal."""
+    """Return the newest of a person's choices, unless it is an agreement that cannot lift an earlier refusal.
+
+    An older refusal from another system does not override an agreement that she has given in person since.
+    """
     winner, permits_ended_ms = None, 0
     for choice in sorted(
         filter(None, recorded_choices), key=lambda one: (one.chosen_ms, one.decision == REFUSED)
     ):
         permits_ended_ms = max(permits_ended_ms, choice.permits_ended_ms)
-        if winner is None or winner.decision == AGREED or choices.may_lift(choice, winner):
+        if winner is None or winner.decision == AGREED or _may_lift(choice, winner):
             winner = choice
     return winner and replace(winner, permits_ended_ms=permits_ended_ms)
+
+
+def _may_lift(agreement: Choice, refusal: Choice) -> bool:
+    is_single_import = refusal.method == "import" and refusal.witness is None
+    return choices.may_lift(agreement, refusal) or (is_single_import and agreement.method != "import")
 
 
 def wanted_copy(
@@ -48,13 +56,11 @@ def wanted_copy(
     own, winner = entry.own, prevailing([entry.own, *other_choices])
     if winner is None or winner == own:
         return None
-    if (
-        own is not None
-        and own.decision == REFUSED
-        and winner.decision == AGREED
-        and own.recorded_by != holder
-    ):
-        return None  # The ledger does not let the holder lift this refusal.
+    chosen_ms = winner.chosen_ms // DAY_MS * DAY_MS
+    if own is not None and (own.decision, winner.decision) == (REFUSED, AGREED):
+        if (own.recorded_by, own.witness) != (holder, None):
+            return None  # The ledger does not let the holder lift this refusal.
+        chosen_ms = max(chosen_ms, own.chosen_ms + 1)
     permits_ended_ms = 0
     if ended_ms := max(choice.permits_ended_ms for choice in other_choices):
         day_end_ms = -(-ended_ms // DAY_MS) * DAY_MS
@@ -62,9 +68,22 @@ def wanted_copy(
         permits_ended_ms = (
             stored_ms if ended_ms <= stored_ms <= day_end_ms else min(day_end_ms, max(now_ms, ended_ms))
         )
-    return replace(
-        winner, chosen_ms=winner.chosen_ms // DAY_MS * DAY_MS, permits_ended_ms=permits_ended_ms, form=None
-    )
+    return replace(winner, chosen_ms=chosen_ms, permits_ended_ms=permits_ended_ms, form=None)
+
+
+def may_answer(state: StateReader, accounts: Collection[bytes], asked_account: bytes) -> bool:
+    """Return whether a person's choices let a provider find her, if it asks with its own account of hers.
+
+    The asker could have invented that account's key or its copied choice, so neither lifts a refusal.
+    """
+    choice = prevailing(choices.choice_of(state, account) for account in accounts)
+    if choice is None or choice.decision == AGREED:
+        return is_sharing(state, [*accounts, asked_account])
+    agreement = own_choice(state, asked_account)
+    if agreement is None or agreement.recorded_by is None or choices.has_refused(state, asked_account):
+        return False
+    winner = prevailing([choice, agreement])
+    return winner is not None and winner.decision == AGREED
 
 
 def is_sharing(state: StateReader, accounts: Iterable[bytes]) -> bool:
@@ -74,6 +93,20 @@ def is_sharing(state: StateReader, accounts: Iterable[bytes]) -> bool:
         prevailing(choices.choice_of(state, account) for account in accounts),
     )
     return rule is not None and (rule.default == "opt-out" if choice is None else choice.decision == AGREED)
+
+
+def shares_with(state: StateReader, accounts: Collection[bytes], member: bytes, time_ms: int) -> bool:
+    """Return whether a member is a provider that may read the person's general records once it treats her."""
+    return (
+        is_sharing(state, accounts)
+        and choices.is_provider(state, member)
+        and not denies(state, accounts, member, time_ms)
+    )
+
+
+def is_represented(state: StateReader, accounts: Iterable[bytes], time_ms: int) -> bool:
+    """Return whether a representative acts for any of the accounts, and would therefore see a link or a treatment."""
+    return any(representation.acting(state, account, time_ms) for account in accounts)
 
 
 def denies(state: StateReader, accounts: Iterable[bytes], member: bytes, time_ms: int) -> bool:

@@ -36,11 +36,15 @@ _WRAPPING: Final = Tag("consilium/discovery-wrapping/1")
 
 
 class Query(msgspec.Struct, frozen=True):
-    """The asker's account of a patient, and her demographics. `needs_review` rules out an automatic link."""
+    """The asker's account of a patient, and her demographics. `needs_review` rules out an automatic link.
+
+    `is_private` says that her representatives and the addressee's staff must not learn of the asker without her.
+    """
 
     account: Bytes16
     demographics: Demographics
     needs_review: bool = False
+    is_private: bool = False
 
 
 class Answer(msgspec.Struct, frozen=True):

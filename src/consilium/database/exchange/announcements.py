@@ -31,7 +31,7 @@ class ReceivedAnnouncement(msgspec.Struct, frozen=True):
     query: bytes
 
 
-def store(transaction: DatabaseTransaction, member: bytes, request: Announce) -> None:
+def store(transaction: DatabaseTransaction, member: bytes, request: Announce, now_ms: int) -> None:
     """Store, replace or withdraw an announcement, and queue the accounts that it may concern."""
     key = transaction.database.lookup("exchange.announcement", member, request.id)
     earlier = _find(transaction, key)
@@ -39,9 +39,12 @@ def store(transaction: DatabaseTransaction, member: bytes, request: Announce) ->
         transaction.execute(table.delete().where(table.c.announcement == key))
     if request.locators:
         value = transaction.pack(None, ReceivedAnnouncement(member, request.locators, request.query))
-        transaction.insert(ANNOUNCEMENTS, {"announcement": key, "value": value})
+        transaction.insert(ANNOUNCEMENTS, {"announcement": key, "value": value, "received_ms": now_ms})
         terms = {registrations.term_of(transaction, locator.id) for locator in request.locators}
-        transaction.insert(ANNOUNCED_TERMS, [{"term": term, "announcement": key} for term in sorted(terms)])
+        transaction.insert(
+            ANNOUNCED_TERMS,
+            [{"term": term, "announcement": key, "received_ms": now_ms} for term in sorted(terms)],
+        )
     locator_ids = [locator.id for locator in (*request.locators, *(earlier.locators if earlier else ()))]
     for registration in registrations.with_locators(transaction, locator_ids):
         work.request(transaction, registration.account)

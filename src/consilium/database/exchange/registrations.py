@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, Literal
 
 import msgspec
@@ -10,9 +10,10 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import people
 from consilium.database.connection import DatabaseTransaction
-from consilium.database.exchange import work
-from consilium.database.exchange.schema import FORMS, MATCHES, REGISTRATIONS, TERMS
+from consilium.database.exchange import schema, work
+from consilium.database.exchange.schema import REGISTRATIONS, TERMS, WORK
 from consilium.formats.person_matching import discovery
 from consilium.formats.person_matching.discovery import Demographics, Grade
 
@@ -24,6 +25,8 @@ PATIENTS_PER_LOCATOR_MAX: Final = 20
 RECEPTION: Final = "reception"
 """The source of the details that reception has asked for."""
 SEARCH_AGAIN_AFTER_MS: Final = DAY_MS
+BACKLOG_ACCOUNTS: Final = 100
+"""While so many accounts wait for their turn, the index counts as incomplete."""
 COUNTED_MIN: Final = 64
 COMMON_SHARE: Final = 0.005
 """A name that more of the registrations have is not counted further, and counts as having `COMMON_FREQUENCY`."""
@@ -48,11 +51,22 @@ class Source(msgspec.Struct, frozen=True):
 
 
 class SearchResult(msgspec.Struct, frozen=True):
-    """A provider's last answer, and the round of searches that it belongs to."""
+    """A provider's last answer, and the round of searches that it belongs to.
+
+    `is_provisional` means that the provider found nobody while it was still indexing its patients.
+    """
 
     grade: Grade
     round: int
     time_ms: int
+    is_provisional: bool = False
+
+
+class Refuser(msgspec.Struct, frozen=True):
+    """The account at another provider whose announced refusal is certainly this patient's."""
+
+    account: bytes
+    is_private: bool
 
 
 class Announcement(msgspec.Struct, frozen=True):
@@ -86,7 +100,10 @@ class Registration(msgspec.Struct, frozen=True):
         round: Grows whenever the patient should be searched again. It is 0 if nothing has asked for a search.
         is_round_sensitive: Whether only sensitive care has asked for the search, so that it needs her agreement.
         results: Each provider's last answer.
+        refusers: The accounts whose refusals were copied without a link.
+        treatments: The id of the newest automatic treatment on each account, until this institution ends it.
         is_loaded: Whether the registration includes the records that the chart had before it was created.
+        admitted_day: The last day on which a feed reported her as an inpatient, counted from 1970, or else 0.
     """
 
     account: bytes
@@ -99,10 +116,13 @@ class Registration(msgspec.Struct, frozen=True):
     round_ms: int = 0
     is_round_sensitive: bool = False
     results: dict[bytes, SearchResult] = {}
+    refusers: tuple[Refuser, ...] = ()
+    treatments: dict[bytes, bytes] = {}
     announcement: Announcement | None = None
     endings: tuple[Ending, ...] = ()
     outcome: Outcome = "waiting"
     is_loaded: bool = False
+    admitted_day: int = 0
 
     @property
     def demographics(self) -> Demographics:
@@ -133,6 +153,7 @@ def change(
         row = {
             "patient": owner,
             "outcome": registration.outcome,
+            "admitted_day": registration.admitted_day,
             "value": transaction.pack(owner, registration),
         }
         transaction.upsert(REGISTRATIONS, row)
@@ -156,6 +177,7 @@ def with_patient(
             demographics = discovery.updated(earlier.demographics, demographics)
             if discovery.changes_identity(earlier.demographics, demographics):
                 sources.pop(RECEPTION, None)  # Reception may have asked another person.
+                registration = replace(registration, refusers=())
         sources[name] = Source(demographics, record_id, is_confidential)
     return replace(registration, sources=dict(list(sources.items())[-SOURCES_MAX:]))
 
@@ -177,13 +199,14 @@ def note_care(
     transaction: DatabaseTransaction, account: bytes, now_ms: int, *, is_sensitive: bool = False
 ) -> None:
     """Ask for a search and a treatment, because a referral or a family doctor's registration has changed."""
-    if find(transaction, account) is not None:
-        change(
-            transaction,
-            account,
-            lambda stored: with_search(stored, now_ms, is_sensitive=is_sensitive, is_news=False),
-        )
-        work.request(transaction, account)
+    for own_account in people.person_in(transaction, account).accounts:
+        if find(transaction, own_account) is not None:
+            change(
+                transaction,
+                own_account,
+                lambda stored: with_search(stored, now_ms, is_sensitive=is_sensitive, is_news=False),
+            )
+            work.request(transaction, own_account)
 
 
 def search_again(transaction: DatabaseTransaction, account: bytes, now_ms: int) -> None:
@@ -197,11 +220,16 @@ def index(transaction: DatabaseTransaction, registration: Registration, locator_
     owner = transaction.database.patient_ref(registration.account)
     if not transaction.execute(TERMS.delete().where(TERMS.c.patient == owner)).rowcount:
         transaction.next_number(_COUNTER)
-    terms = {
-        term_of(transaction, term)
-        for term in (*locator_ids, *discovery.name_terms(registration.demographics))
-    }
+    terms = {term_of(transaction, locator_id) for locator_id in locator_ids}
+    terms |= {term_of(transaction, name) for name in discovery.name_terms(registration.demographics)}
     transaction.insert_new(TERMS, [{"term": term, "patient": owner} for term in sorted(terms)])
+
+
+def is_complete(transaction: DatabaseTransaction, now_ms: int) -> bool:
+    """Return whether the index has all of the institution's patients, apart from those of the last moments."""
+    due_accounts = sa.select(WORK.c.patient).where(WORK.c.due_ms <= now_ms).limit(BACKLOG_ACCOUNTS).subquery()
+    due_count: int = transaction.execute(sa.select(sa.func.count()).select_from(due_accounts)).scalar_one()
+    return due_count < BACKLOG_ACCOUNTS and not schema.setting(transaction, schema.NEEDS_INDEXING)
 
 
 def with_locators(transaction: DatabaseTransaction, locator_ids: Collection[bytes]) -> list[Registration]:
@@ -235,10 +263,12 @@ def term_of(transaction: DatabaseTransaction, term: bytes | str) -> bytes:
     return transaction.database.lookup("exchange.term", term)
 
 
-def outcome_counts(transaction: DatabaseTransaction) -> dict[str, int]:
-    """Return the number of registrations with each outcome. This reads a whole index."""
+def outcome_counts(transaction: DatabaseTransaction, admitted_since_ms: int = 0) -> dict[str, int]:
+    """Return the number of registrations with each outcome. Without a time, this reads a whole index."""
     query = sa.select(REGISTRATIONS.c.outcome, sa.func.count()).group_by(REGISTRATIONS.c.outcome)
-    return {row[0]: row[1] for row in transaction.execute(query).all()}
+    if admitted_since_ms:
+        query = query.where(REGISTRATIONS.c.admitted_day >= admitted_since_ms // DAY_MS)
+    return dict(map(tuple, transaction.execute(query).all()))
 
 
 def erase_copies(
@@ -263,22 +293,3 @@ def erase_copies(
             TERMS.delete().where(TERMS.c.patient == transaction.database.patient_ref(patient))
         )
         work.request(transaction, patient)
-
-
-def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield a patient's searches, links and choices for her export. A doubtful match may describe a stranger."""
-    from consilium.database.exchange.forms import Form
-    from consilium.database.exchange.matches import Match
-
-    if (registration := find(transaction, patient)) is not None:
-        yield "registration", discovery.describe(registration.demographics)
-        for member, result in registration.results.items():
-            yield "searches", {"provider": member.hex(), "answer": result.grade, "time_ms": result.time_ms}
-    for row in transaction.rows_of(MATCHES, patient):
-        if (match := transaction.unpack(row.value, Match)).state == "linked":
-            yield (
-                "links",
-                {"provider": match.member.hex(), "account": match.other.hex(), "time_ms": match.time_ms},
-            )
-    for row in transaction.rows_of(FORMS, patient):
-        yield "choices", transaction.unpack(row.value, Form)

@@ -14,6 +14,7 @@ REGISTRATIONS: Final = SCHEMA.table(
     "registrations",
     patient_column(primary_key=True),
     sa.Column("outcome", sa.Text, nullable=False, index=True),
+    sa.Column("admitted_day", sa.Integer, nullable=False, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
     retainable=False,
 )
@@ -50,19 +51,23 @@ FORMS: Final = SCHEMA.table(
     retainable=False,
 )
 _UNREADABLE: Final = Unowned(
-    "A row is another provider's, and only a provider that knows its patient can read it.",
-    until="that provider withdraws it",
+    "A row is another provider's, and only a provider that knows its patient can read it. The sender repeats it "
+    "until she changes her choice or is erased.",
+    days=120,
+    column="received_ms",
 )
 ANNOUNCEMENTS: Final = SCHEMA.table(
     "announcements",
     sa.Column("announcement", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("received_ms", sa.BigInteger, nullable=False, index=True),
     unowned=_UNREADABLE,
 )
 ANNOUNCED_TERMS: Final = SCHEMA.table(
     "announced_terms",
     sa.Column("term", sa.LargeBinary, primary_key=True),
     sa.Column("announcement", sa.LargeBinary, primary_key=True, index=True),
+    sa.Column("received_ms", sa.BigInteger, nullable=False, index=True),
     unowned=_UNREADABLE,
 )
 USAGE: Final = SCHEMA.table(
@@ -78,12 +83,14 @@ SETTINGS: Final = SCHEMA.table(
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("value", sa.Text, nullable=False),
     unowned=Unowned(
-        "A row holds a position on the ledger, or whether the institution is a Part 2 programme.",
+        "A row holds a position on the ledger or in the indexing, or whether the institution is a Part 2 programme.",
         until="the database is deleted",
     ),
 )
 BOOKMARK: Final = "bookmark"
 PART_2: Final = "part 2"
+NEEDS_INDEXING: Final = "needs indexing"
+"""Whether the institution has patients from before the exchange whom `consilium sharing index` has yet to queue."""
 
 
 def setting(transaction: DatabaseTransaction, name: str) -> str | None:

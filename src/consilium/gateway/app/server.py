@@ -56,7 +56,6 @@ from consilium.gateway.exchange.desk_routes import DeskRoutes
 from consilium.gateway.exchange.emergency_routes import EmergencyRoutes
 from consilium.gateway.exchange.jobs import ExchangeJobs
 from consilium.gateway.exchange.review_routes import MatchRoutes
-from consilium.gateway.exchange.search_status import SearchStatus
 from consilium.gateway.exchange.staff_access import StaffAccess
 from consilium.gateway.files.reading import ContentReader
 from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
@@ -95,6 +94,7 @@ from consilium.gateway.staff.launch_search import search_for_launch
 from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.reasons import AccessReasons
 from consilium.gateway.staff.routes import StaffWorkspace
+from consilium.gateway.staff.search_status import SearchStatus
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import filed_entries, routes as writing, validate_routes

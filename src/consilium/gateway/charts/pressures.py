@@ -1,4 +1,8 @@
-"""Derive a systolic and a diastolic Observation from a converted blood pressure panel (docs/adr/0244)."""
+"""Derive a systolic and a diastolic Observation from a converted blood pressure panel.
+
+Some programs search for `code=8480-6`, and others expect one US Core panel. The chart stores only the panel, so stored
+panels need no migration, and a correction or an erasure has one record to change.
+"""
 
 from __future__ import annotations
 

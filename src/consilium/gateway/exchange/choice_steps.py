@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 from nacl.utils import random
 
@@ -18,11 +19,13 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.people import choices
 from consilium.contracts.people.choices import AGREED, REFUSED, Choice
+from consilium.contracts.records.tombstones import patient_erased
 from consilium.database import DatabaseTransaction
-from consilium.database.exchange import announcements, matches, registrations
+from consilium.database.exchange import announcements, forms, matches, registrations
 from consilium.database.exchange.matches import Match
-from consilium.database.exchange.registrations import Announcement, Registration
+from consilium.database.exchange.registrations import Announcement, Refuser, Registration
 from consilium.formats.person_matching import discovery
+from consilium.formats.person_matching.discovery import Demographics
 from consilium.gateway.exchange.turn import Turn
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -30,6 +33,8 @@ from consilium.ledger.state import StateReader
 AGREEMENT_LOCATORS: Final = 4
 REPEAT_REFUSAL_MS: Final = 7 * DAY_MS
 """A refusal is sent again after this time, for new providers and for those that have restored a backup."""
+REPEAT_AGREEMENT_MS: Final = 60 * DAY_MS
+"""An agreement is sent again after this time, because an announcement that nobody repeats expires."""
 
 
 class Standing(NamedTuple):
@@ -37,7 +42,8 @@ class Standing(NamedTuple):
 
     Attributes:
         choice: The choice that is in force, or None if she has not been asked.
-        has_agreed_here: Whether her agreement was recorded for this account, as sensitive care requires.
+        has_agreed_here: Whether her agreement was recorded for this account, as sensitive care requires. A Part 2
+            programme needs it in writing or with her own key.
         agreeing_members: The providers at which a patient with one of her keys has agreed.
     """
 
@@ -57,26 +63,104 @@ async def apply_choices(turn: Turn, tags: Sequence[bytes]) -> Standing:
     account, own_id = turn.account, turn.session.identity
     refusing_matches, agreeing_members = await _announced(turn, tags)
     other_accounts = (await turn.people.of(account)).accounts[1:]
+    refusers, former_sources = await _sources(turn, refusing_matches)
 
     def copies(state: StateReader) -> tuple[Choice | None, Choice | None]:
         other_choices = [permissions.own_choice(state, other) for other in other_accounts]
         other_choices += [_announced_refusal(state, match) for match in refusing_matches]
         entry = choices.choices_of(state, account)
+        has_refusal = any(one is not None and one.decision == REFUSED for one in (entry.own, *other_choices))
+        other_choices += _lasting_choices(state, former_sources, has_refusal=has_refusal)
         return entry.copied, permissions.wanted_copy(
             entry, [*filter(None, other_choices)], own_id, turn.now_ms
         )
 
+    if refusers != turn.registration.refusers:
+        await turn.change(lambda stored: replace(stored, refusers=refusers))
     stored_copy, wanted_copy = await turn.judge(copies)
     if stored_copy != wanted_copy:
         await sharing.copy(turn.session, account, wanted_copy)
+    written_ids = (
+        {form.id for form in await turn.read(forms.of_account, account) if form.evidence == "signed"}
+        if turn.is_part2
+        else set()
+    )
 
     def standing(state: StateReader) -> Standing:
         choice, own = choices.choice_of(state, account), permissions.own_choice(state, account)
         is_sharing = permissions.is_sharing(state, [account])
-        has_agreed_here = is_sharing and own is not None and own.decision == AGREED
+        has_agreed_here = (
+            is_sharing
+            and own is not None
+            and own.decision == AGREED
+            and (not turn.is_part2 or own.method == "key" or own.form in written_ids)
+        )
         return Standing(choice, is_sharing, has_agreed_here, agreeing_members)
 
     return await turn.judge(standing)
+
+
+class _FormerSource(NamedTuple):
+    """An account whose choice was copied, and that neither a link nor an announcement connects any more."""
+
+    account: bytes
+    is_private: bool
+    is_under_review: bool
+
+
+async def _sources(
+    turn: Turn, refusing_matches: Sequence[Match]
+) -> tuple[tuple[Refuser, ...], list[_FormerSource]]:
+    """Return the accounts whose refusals have certainly been hers, and the former sources of her choices."""
+    stored_matches = await turn.read(matches.of_account, turn.account)
+    refusers = {one.account: one for one in turn.registration.refusers}
+    refusers |= {
+        match.other: Refuser(match.other, match.is_private)
+        for match in refusing_matches
+        if match.state == "certain"
+    }
+    for match in stored_matches:
+        if match.state == "rejected":
+            refusers.pop(match.other, None)
+    announcing_accounts = {match.other for match in refusing_matches}
+    return tuple(refusers.values()), [
+        *(
+            _FormerSource(one.account, one.is_private, is_under_review=False)
+            for one in refusers.values()
+            if one.account not in announcing_accounts
+        ),
+        *(
+            _FormerSource(match.other, match.is_private, is_under_review=True)
+            for match in stored_matches
+            if match.state == "doubtful" and match.link
+        ),
+    ]
+
+
+def _lasting_choices(
+    state: StateReader, sources: Sequence[_FormerSource], *, has_refusal: bool
+) -> list[Choice]:
+    """Return the choices of former sources that still apply.
+
+    A refusal outlasts the erasure of its account, and a link's review. After she has lifted it, her agreement keeps
+    the permits ended, but lifts no other refusal.
+    """
+    lasting = []
+    for source in sources:
+        if (choice := choices.choice_of(state, source.account)) is None:
+            continue
+        if choice.decision == AGREED:
+            applies = bool(choice.permits_ended_ms) and not has_refusal
+        else:
+            is_own = choice == permissions.own_choice(state, source.account)
+            applies = is_own and (source.is_under_review or patient_erased(state, source.account))
+        if applies:
+            lasting.append(_without_recorder(choice) if source.is_private else choice)
+    return lasting
+
+
+def _without_recorder(choice: Choice) -> Choice:
+    return replace(choice, recorded_by=None, witness=None)
 
 
 def _announced_refusal(state: StateReader, match: Match) -> Choice | None:
@@ -86,7 +170,8 @@ def _announced_refusal(state: StateReader, match: Match) -> Choice | None:
         return None
     if choices.holder_of(state, match.other) != match.member:
         return None
-    return replace(own, permits_ended_ms=0) if match.state == "doubtful" else own
+    own = _without_recorder(own) if match.is_private else own
+    return replace(own, permits_ended_ms=0) if match.state == "doubtful" and not match.link else own
 
 
 async def _announced(turn: Turn, tags: Sequence[bytes]) -> tuple[list[Match], frozenset[bytes]]:
@@ -134,14 +219,16 @@ def _grade_refusals(
                 member,
                 "doubtful",
                 now_ms,
-                query.demographics,
+                _shown_part(query.demographics, demographics),
                 demographics,
+                is_private=query.is_private,
             )
             if grade == "certain":
                 matches.delete(transaction, match)
                 refusing_matches.append(replace(match, state="certain"))
                 continue
-        matches.save(transaction, replace(match, is_refusal=True))
+        match = replace(match, is_refusal=True, is_private=query.is_private)
+        matches.save(transaction, match)
         refusing_matches.append(match)
     for match in stored_matches.values():
         if match.is_refusal and match.state == "doubtful" and not match.needs_review:
@@ -151,10 +238,22 @@ def _grade_refusals(
     return refusing_matches
 
 
+def _shown_part(announced: Demographics, own: Demographics) -> Demographics:
+    """Remove the contacts and numbers that the institution does not know, because she has refused to share them."""
+    return replace(
+        announced,
+        names=announced.names[:1],
+        addresses=tuple(address for address in announced.addresses if address in own.addresses),
+        telephones=tuple(telephone for telephone in announced.telephones if telephone in own.telephones),
+        numbers=tuple(number for number in announced.numbers if number in own.numbers),
+    )
+
+
 async def announce(turn: Turn, standing: Standing) -> None:
     """Send the other providers a choice that was recorded for this account, or withdraw one that has ended.
 
-    A hidden patient's choice stays here, because those who know her would learn where she is treated.
+    The operators of those who know her can see the sender. A Part 2 programme therefore announces nothing, and a hidden
+    patient's provider announces only a refusal.
     """
     registration, own = (
         turn.registration,
@@ -162,19 +261,19 @@ async def announce(turn: Turn, standing: Standing) -> None:
     )
     is_refusal = standing.has_refused and own is not None and own.decision == REFUSED
     is_agreement = standing.has_agreed_here and turn.rule.default == "opt-in"
-    is_hidden = turn.is_part2 or registration.is_hidden
-    tags = registration.tags if (is_refusal or is_agreement) and not is_hidden else ()
+    is_announced = not turn.is_part2 and (is_refusal or (is_agreement and not registration.is_hidden))
+    tags, repeat_ms = (
+        registration.tags if is_announced else (),
+        REPEAT_REFUSAL_MS if is_refusal else REPEAT_AGREEMENT_MS,
+    )
+    query = Query(turn.account, registration.demographics, is_private=registration.is_hidden)
     earlier = registration.announcement
     if not tags and earlier is None:
         return
     content = turn.database.lookup(
-        "exchange.announced", repr((is_refusal, tags, is_refusal and registration.demographics))
+        "exchange.announced", repr((is_refusal, tags, is_refusal and msgspec.msgpack.encode(query)))
     )
-    if (
-        earlier is None
-        or earlier.content != content
-        or (is_refusal and earlier.time_ms + REPEAT_REFUSAL_MS <= turn.now_ms)
-    ):
+    if earlier is None or earlier.content != content or (tags and earlier.time_ms + repeat_ms <= turn.now_ms):
         announcement = Announcement(earlier.id if earlier else random(ID_BYTES), content, turn.now_ms)
         await turn.change(lambda stored: replace(stored, announcement=announcement))
     else:
@@ -182,7 +281,7 @@ async def announce(turn: Turn, standing: Standing) -> None:
 
     def request_for(member: bytes) -> Announce:
         if tags and is_refusal:
-            encrypted = queries.encrypt_query(member, tags, Query(turn.account, registration.demographics))
+            encrypted = queries.encrypt_query(member, tags, query)
             return Announce(announcement.id, encrypted.locators, encrypted.query)
         return Announce(
             announcement.id, [Locator(queries.locator_id(member, tag)) for tag in tags[:AGREEMENT_LOCATORS]]
@@ -196,5 +295,5 @@ async def announce(turn: Turn, standing: Standing) -> None:
         reached = (*announcement.members, *(member for member, answer in answers.items() if answer is None))
         remaining = replace(announcement, members=reached) if tags or errors else None
         await turn.change(lambda stored: replace(stored, announcement=remaining))
-    if tags and is_refusal:
-        turn.return_at(announcement.time_ms + REPEAT_REFUSAL_MS)
+    if tags:
+        turn.return_at(announcement.time_ms + repeat_ms)

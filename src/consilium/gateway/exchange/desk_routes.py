@@ -28,11 +28,11 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.exchange.desk_answers import Answers, DeskAnswers, Text, demographics_of
 from consilium.gateway.exchange.desk_permits import CATEGORIES, DeskPermits, HexId, PermitRequest
-from consilium.gateway.exchange.search_status import Searches, SearchStatus
 from consilium.gateway.exchange.staff_access import ACCOUNT_PATTERN, StaffAccess, staff_name
 from consilium.gateway.gate import disclosures
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT
+from consilium.gateway.staff.search_status import Searches, SearchStatus
 from consilium.ingest.choice_forms import ChoiceForms
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader

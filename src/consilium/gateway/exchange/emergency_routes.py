@@ -30,13 +30,13 @@ from consilium.gateway.exchange import desk_answers, emergency_search
 from consilium.gateway.exchange.desk_answers import Text
 from consilium.gateway.exchange.emergency_charts import EmergencyCharts
 from consilium.gateway.exchange.emergency_search import Found
-from consilium.gateway.exchange.search_status import SearchStatus
 from consilium.gateway.exchange.staff_access import ACCOUNT_PATTERN, StaffAccess
 from consilium.gateway.exchange.worker import ExchangeWorker
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.staff.declarations import ACCOUNTS_MAX
 from consilium.gateway.staff.routes import ROOT
+from consilium.gateway.staff.search_status import SearchStatus
 from consilium.ledger.errors import Refused
 
 SEARCHES_PER_DAY_MAX: Final = 40

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from consilium.client.discovery import queries, tags as tagging
 from consilium.client.discovery.calls import Members, ask_each
-from consilium.client.discovery.messages import Box, EmergencySearch
+from consilium.client.discovery.messages import EmergencySearch, Reply
 from consilium.client.discovery.queries import Candidate, EmergencyAnswer, Query
 from consilium.client.session import Session
 from consilium.contracts.kernel.operation import ID_BYTES
@@ -58,7 +58,11 @@ async def search(
     async def ask(member: bytes) -> EmergencyAnswer:
         encrypted = queries.encrypt_query(member, tags, Query(bytes(ID_BYTES), demographics))
         request = EmergencySearch(encrypted.locators, encrypted.query, bytes(clinician), bytes(licence))
-        return queries.open_emergency_answer(encrypted.key, await members.call(member, request, Box))
+        reply: Reply = await members.call(member, request, Reply)
+        answer = queries.open_emergency_answer(encrypted.key, reply.box)
+        if answer.grade == "none" and not reply.is_complete:
+            raise Refused("institutions.unreached", f"{member.hex()} has not indexed its patients yet")
+        return answer
 
     return grouped(await ask_each(rule.providers, ask))
 

@@ -1,8 +1,11 @@
-"""Portal routes with which staff decide doubtful matches with other providers' patients. They need the action `merge`.
+"""Portal routes with which staff decide doubtful matches with other providers' patients.
 
 GET    /staff/matches?skip=N               list the doubtful matches, oldest first
 POST   /staff/matches/ACCOUNT/OTHER        say whether the two accounts are one person's
 POST   /staff/matches/ACCOUNT/OTHER/undo   undo a wrong link
+
+The list shows the details of a person who may be a stranger, so it and the decision need the action `review`. Undoing
+a link shows nothing, and needs the action `merge`, which reception has.
 
 A staff member whom either patient has blocked, even in one category, can do none of this for the pair. Otherwise they
 could undo a link to escape the block.
@@ -22,11 +25,11 @@ from consilium.database.exchange.matches import REVIEWS_PER_PAGE, Match
 from consilium.formats.person_matching import discovery
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.exchange.search_status import SearchStatus
 from consilium.gateway.exchange.staff_access import ACCOUNT_PATTERN, StaffAccess, staff_name
 from consilium.gateway.gate import disclosures
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT
+from consilium.gateway.staff.search_status import SearchStatus
 from consilium.ledger.errors import Refused
 
 MATCHES: Final = f"{ROOT}/matches"

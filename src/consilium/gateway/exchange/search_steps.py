@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from typing import Final
 
 from msgspec.structs import replace
 
 from consilium.client.crypto.tag_keys import TagKey
 from consilium.client.discovery import permissions, queries, tags as tagging
 from consilium.client.discovery.calls import ask_each
-from consilium.client.discovery.messages import Box, Search
+from consilium.client.discovery.messages import Reply, Search
 from consilium.client.discovery.queries import Answer, Query
 from consilium.client.linking import document
 from consilium.client.linking.document import Link
 from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import DatabaseTransaction, people
 from consilium.database.exchange import matches, registrations
 from consilium.database.exchange.matches import Match
@@ -24,6 +26,10 @@ from consilium.formats.person_matching.discovery import Grade
 from consilium.gateway.exchange.choice_steps import Standing
 from consilium.gateway.exchange.turn import Turn
 from consilium.ledger.errors import Refused
+
+REPEAT_MS_MIN: Final = 60_000
+REPEAT_FOR_MS: Final = 90 * DAY_MS
+"""How long a provider that is still indexing is asked again. Each wait is half as long as the time so far."""
 
 
 async def current_tags(turn: Turn, key: TagKey) -> tuple[bytes, ...]:
@@ -40,7 +46,7 @@ async def index(turn: Turn, key: TagKey, tags: tuple[bytes, ...]) -> None:
         return
     account, locator_ids = turn.account, [queries.locator_id(turn.session.identity, tag) for tag in tags]
 
-    def store(transaction: DatabaseTransaction) -> Registration | None:
+    def store(transaction: DatabaseTransaction, /) -> Registration | None:
         registration = registrations.change(
             transaction, account, lambda stored: replace(stored, indexed_keys=digest, tags=tags)
         )
@@ -64,40 +70,59 @@ async def search(turn: Turn, standing: Standing) -> bool:
     waiting_members = [
         member
         for member in _permitted_members(turn, standing)
-        if member not in linked_members
-        and registration.round > (registration.results[member].round if member in registration.results else 0)
+        if member not in linked_members and _is_due(turn, member)
     ]
     if not waiting_members or not registration.tags:
         return False
-    accounts = (await turn.people.of(turn.account)).accounts
+    accounts, is_private = (await turn.people.of(turn.account)).accounts, _is_private(turn)
     waiting_members = await turn.judge(
         lambda state: [
             member
             for member in waiting_members
             if not permissions.denies(state, accounts, member, turn.now_ms)
+            and not (is_private and permissions.is_represented(state, accounts, turn.now_ms))
         ]
     )
     query = Query(
         turn.account,
         registration.demographics,
         await turn.read(_has_lookalike, registration, turn.session.identity),
+        is_private,
     )
     answers = await ask_each(waiting_members, partial(_search_at, turn, query))
     turn.errors += [answer for answer in answers.values() if isinstance(answer, Refused)]
     results = {
-        member: SearchResult(answer, registration.round, turn.now_ms)
+        member: SearchResult(answer or "none", registration.round, turn.now_ms, is_provisional=answer is None)
         for member, answer in answers.items()
         if not isinstance(answer, Refused)
     }
     if results:
         await turn.change(lambda stored: replace(stored, results=stored.results | results))
+    if any(result.is_provisional for result in results.values()):
+        turn.return_at(turn.now_ms + REPEAT_MS_MIN)
     return any(result.grade == "certain" for result in results.values())
+
+
+def _is_due(turn: Turn, member: bytes) -> bool:
+    """Return whether a provider must be asked now. If it must be asked later, this schedules that turn."""
+    registration, result = turn.registration, turn.registration.results.get(member)
+    if result is None or result.round < registration.round:
+        return registration.round > 0
+    age_ms = result.time_ms - registration.round_ms
+    if not result.is_provisional or age_ms > REPEAT_FOR_MS:
+        return False
+    if turn.now_ms < (due_ms := result.time_ms + max(REPEAT_MS_MIN, age_ms // 2)):
+        turn.return_at(due_ms)
+    return due_ms <= turn.now_ms
+
+
+def _is_private(turn: Turn) -> bool:
+    return turn.is_part2 or turn.registration.is_hidden or turn.registration.is_round_sensitive
 
 
 def _permitted_members(turn: Turn, standing: Standing) -> list[bytes]:
     """Return the providers at which her choice permits a search."""
-    registration = turn.registration
-    if turn.is_part2 or registration.is_hidden or registration.is_round_sensitive:
+    if _is_private(turn):
         return turn.other_providers if standing.has_agreed_here else []
     if standing.is_sharing:
         return turn.other_providers
@@ -121,10 +146,11 @@ def _has_lookalike(transaction: DatabaseTransaction, registration: Registration,
     )
 
 
-async def _search_at(turn: Turn, query: Query, member: bytes) -> Grade:
-    answer = await _ask(turn, member, turn.registration.tags, query)
+async def _search_at(turn: Turn, query: Query, member: bytes) -> Grade | None:
+    """Search at one provider, and accept its link. Return None if it has found nobody in an incomplete index."""
+    answer, is_complete = await _ask(turn, member, turn.registration.tags, query)
     if answer.grade != "certain":
-        return answer.grade
+        return answer.grade if is_complete or answer.grade != "none" else None
     link = await _offered_link(turn, member, answer)
     match = Match(
         turn.account,
@@ -143,10 +169,10 @@ async def _search_at(turn: Turn, query: Query, member: bytes) -> Grade:
     return grade
 
 
-async def _ask(turn: Turn, member: bytes, tags: Sequence[bytes], query: Query) -> Answer:
+async def _ask(turn: Turn, member: bytes, tags: Sequence[bytes], query: Query) -> tuple[Answer, bool]:
     encrypted = queries.encrypt_query(member, tags, query)
-    box = await turn.members.call(member, Search(encrypted.locators, encrypted.query), Box)
-    return queries.open_answer(encrypted.key, box)
+    reply: Reply = await turn.members.call(member, Search(encrypted.locators, encrypted.query), Reply)
+    return queries.open_answer(encrypted.key, reply.box), reply.is_complete
 
 
 async def _offered_link(turn: Turn, member: bytes, answer: Answer) -> Link:

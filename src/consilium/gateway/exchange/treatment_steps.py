@@ -15,12 +15,12 @@ from nacl.utils import random
 
 from consilium.client.discovery import messages, permissions
 from consilium.contracts.access import treatment
-from consilium.contracts.access.provider_rules import witnesses_of
 from consilium.contracts.access.treatment import AttestTreatment, EndTreatment, Relationship
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.people import representation, vital_status
 from consilium.contracts.people.attestation import Attestation
+from consilium.contracts.writing.provider_rules import witnesses_of
 from consilium.database import Database, DatabaseTransaction, care_relationships, following, inbox
 from consilium.gateway.exchange.choice_steps import Standing
 from consilium.gateway.exchange.turn import Turn
@@ -36,7 +36,7 @@ _NONCE_BYTES: Final = ID_BYTES // 2
 
 
 async def update_treatments(turn: Turn, standing: Standing) -> None:
-    """Attest, renew or end the treatments on the linked accounts, and on an own account that she has claimed."""
+    """Attest, renew or end the treatments on the linked accounts, and on an own account that is claimed or linked."""
     graph = await turn.people.graph([turn.account])
     person = graph.person(turn.account)
     links_by_account = {
@@ -49,7 +49,7 @@ async def update_treatments(turn: Turn, standing: Standing) -> None:
     def circumstances(state: StateReader) -> tuple[bool, bool, bool]:
         return (
             representation.account_of(state, turn.account).manager is None,
-            any(representation.acting(state, account, turn.now_ms) for account in links_by_account),
+            permissions.is_represented(state, links_by_account, turn.now_ms),
             permissions.is_sharing(state, person.accounts),
         )
 
@@ -58,23 +58,22 @@ async def update_treatments(turn: Turn, standing: Standing) -> None:
         return
     # A representative sees who treats her, so sensitive care is not attested while she has one.
     counts_sensitive_care = standing.has_agreed_here and not has_representative
-    from_ms, until_ms = await turn.read(_care_period, person.merged, counts_sensitive_care, turn.now_ms)
-    if from_ms is not None:
-        turn.return_at(from_ms)
-    if is_claimed:
-        await turn.attempt(_update(turn, turn.account, b"", until_ms))
+    periods = await turn.read(_care_periods, person.accounts, counts_sensitive_care, turn.now_ms)
+    for from_ms, _ in periods:
+        if from_ms > turn.now_ms:
+            turn.return_at(from_ms)
     is_hidden = (turn.is_part2 or turn.registration.is_hidden) and not counts_sensitive_care
     is_shared = standing.is_sharing and is_sharing and not is_hidden
     for account, link in links_by_account.items():
-        await turn.attempt(
-            _update(turn, account, link, until_ms if is_shared else 0, warns=until_ms > turn.now_ms)
-        )
+        await turn.attempt(_update(turn, account, link, periods, is_shared=is_shared))
+    # Without a treatment, the holder reads only its own records, and the chart must say that others are withheld.
+    await turn.attempt(_update(turn, turn.account, b"", periods, is_shared=is_claimed or is_shared))
 
 
-def _care_period(
+def _care_periods(
     transaction: DatabaseTransaction, accounts: Collection[bytes], counts_sensitive_care: bool, now_ms: int
-) -> tuple[int | None, int]:
-    """Return when the next booked care begins, if any does, and until when the present care lasts."""
+) -> list[tuple[int, int]]:
+    """Return the start and the end of each period of present or booked care."""
     periods = [
         (period.from_ms, period.until_ms)
         for relationships in care_relationships.of_patients(transaction, accounts, now_ms).values()
@@ -83,41 +82,48 @@ def _care_period(
         for period in relationship.periods
     ]
     periods += [
-        (0, follower.until_ms or now_ms + 2 * TREATMENT_MS)
+        (min(follower.since_ms, now_ms), follower.until_ms or now_ms + 2 * TREATMENT_MS)
         for follower in following.followers_of(transaction, accounts, now_ms)
         if counts_sensitive_care or not follower.is_sensitive
     ]
-    return (
-        min((from_ms for from_ms, _ in periods if from_ms > now_ms), default=None),
-        max((until_ms for from_ms, until_ms in periods if from_ms <= now_ms), default=0),
-    )
+    return periods
 
 
-async def _update(turn: Turn, account: bytes, link: bytes, until_ms: int, *, warns: bool = False) -> None:
-    """Make the treatment on one account last until a time. With `warns`, followers learn that it ends too early."""
+async def _update(
+    turn: Turn, account: bytes, link: bytes, periods: Collection[tuple[int, int]], *, is_shared: bool = True
+) -> None:
+    """Make the treatment on one account last as long as the care. If she has ended one, only newer care counts."""
     own_id, now_ms = turn.session.identity, turn.now_ms
+    last_id = turn.registration.treatments.get(account)
 
-    def read(state: StateReader) -> tuple[dict[bytes, Relationship], bool, bool]:
+    def read(state: StateReader) -> tuple[dict[bytes, Relationship], bool, bool, int]:
         is_denied = bool(link) and permissions.denies(state, (account, turn.account), own_id, now_ms)
+        last = None if last_id is None else treatment.RELATIONSHIPS.get(state, last_id)
         return (
             _current(state, account, own_id, now_ms),
-            is_denied,
+            is_denied or not is_shared,
             vital_status.has_died(state, account, now_ms),
+            (last and last.ended_ms) or 0,
         )
 
-    relationships, is_denied, has_died = await turn.judge(read)
+    relationships, is_denied, has_died, ended_ms = await turn.judge(read)
+    until_ms = max((end_ms for start_ms, end_ms in periods if ended_ms <= start_ms <= now_ms), default=0)
     attested_ms = max(
         (one.not_after for one in relationships.values() if one.practitioners is None), default=0
     )
     if until_ms <= now_ms or is_denied or has_died:
         own_ids = [key for key in relationships if _is_automatic(turn.database, key)]
-        if own_ids and warns and not has_died:
-            await turn.write(_warn_followers, turn)
+        if own_ids and link and until_ms > now_ms and not has_died:
+            await turn.write(warn_followers, turn)
+        if own_ids:
+            await _forget_treatment(turn, account)
         await _end(turn, own_ids)
         return
     if attested_ms < min(until_ms, now_ms + RENEW_BEFORE_MS) and until_ms > now_ms + ATTESTED_MS_MIN:
         attested_ms = min(until_ms, now_ms + TREATMENT_MS)
-        await _attest(turn, AttestTreatment(_new_id(turn.database), account, None, attested_ms, None), link)
+        new_id = _new_id(turn.database)
+        await _attest(turn, AttestTreatment(new_id, account, None, attested_ms, None), link)
+        await turn.change(lambda stored: replace(stored, treatments=stored.treatments | {account: new_id}))
         # The ledger limits the number of relationships, so the new one replaces the older ones.
         await _end(turn, [key for key in relationships if _is_automatic(turn.database, key)][:-1])
     turn.return_at(
@@ -156,7 +162,17 @@ async def _attest(turn: Turn, body: AttestTreatment, link: bytes) -> None:
 
 async def end_between(turn: Turn, account: bytes, institution: bytes) -> None:
     """End an institution's treatments on an account, after the link on which they rested has ended."""
+    await _forget_treatment(turn, account)
     await _end(turn, await turn.judge(lambda state: list(_current(state, account, institution, turn.now_ms))))
+
+
+async def _forget_treatment(turn: Turn, account: bytes) -> None:
+    """Keep an ending by this institution from looking like the patient's."""
+    await turn.change(
+        lambda stored: replace(
+            stored, treatments={key: value for key, value in stored.treatments.items() if key != account}
+        )
+    )
 
 
 async def _end(turn: Turn, relationship_ids: Collection[bytes]) -> None:
@@ -168,7 +184,7 @@ async def _end(turn: Turn, relationship_ids: Collection[bytes]) -> None:
                 raise
 
 
-def _warn_followers(transaction: DatabaseTransaction, turn: Turn) -> None:
+def warn_followers(transaction: DatabaseTransaction, turn: Turn) -> None:
     """Tell those who expect notices about the patient that another provider's records no longer reach them."""
     followers = following.followers_of(transaction, [turn.account], turn.now_ms)
     parts = (inbox.Part("The patient no longer shares her outside records with us", time_ms=turn.now_ms),)

@@ -20,11 +20,11 @@ from consilium.database import Database
 from consilium.database.exchange import matches, registrations, schema, work
 from consilium.database.exchange.registrations import Outcome, Registration
 from consilium.database.people import People
-from consilium.gateway.exchange import choice_steps, link_steps, search_steps, treatment_steps
+from consilium.gateway.exchange import choice_steps, link_steps, search_steps, treatment_steps, undo_steps
 from consilium.gateway.exchange.choice_steps import Standing
 from consilium.gateway.exchange.turn import Turn
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
-from consilium.ingest.matching.exchange_backfill import load_registration
+from consilium.ingest.matching.exchange_backfill import load_registration, note_first_start
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -42,6 +42,7 @@ class ExchangeWorker:
         self._names = names
         self._people = People(institution, database)
         self._journal = IntakeJournal(database)
+        note_first_start(self._journal)
         self._credentials = IssuedCredentials(institution.rpc)
         self._keys: ExpiringCache[None, TagKey] = ExpiringCache(1, KEY_CACHED_S)
         self._key_lock = asyncio.Lock()
@@ -56,7 +57,7 @@ class ExchangeWorker:
 
         def finish() -> None:
             with self._database.write() as transaction:
-                work.finish(transaction, account, turn and turn.next_ms)
+                work.finish(transaction, account, None if turn is None else turn.next_ms)
 
         await self._database.run(finish)
 
@@ -91,7 +92,7 @@ class ExchangeWorker:
 
     async def _take(self, turn: Turn) -> None:
         """Run the steps. Those that end access come first, and do not depend on a provider that may be down."""
-        await link_steps.finish_endings(turn)
+        await undo_steps.finish_endings(turn, self._journal)
         await link_steps.complete_links(turn)
         key, tags = None, turn.registration.tags
         try:
@@ -116,7 +117,7 @@ class ExchangeWorker:
 
     async def _outcome(self, turn: Turn, standing: Standing) -> Outcome:
         states = {match.state for match in await turn.read(matches.of_account, turn.account)}
-        grades = {result.grade for result in turn.registration.results.values()}
+        grades = {result.grade for result in turn.registration.results.values() if not result.is_provisional}
         if standing.has_refused:
             return "refused"
         if "linked" in states:

@@ -187,7 +187,7 @@ class AccessIndexer:
         """Store a batch with its cursor. `describe` returns its accesses, and `encode` its entries for `BatchWork`."""
         if cursors[0] == replace(cursors[1], before_failures=cursors[0].before_failures):
             return True
-        advance = partial(self.database.run, access_tables.advance, self.database, source)
+        advance = partial(access_tables.advance, self.database, source)
         work, is_stored = self._entry_work(source), False
 
         async def store_at_once() -> None:
@@ -195,18 +195,22 @@ class AccessIndexer:
             parts, releases = await asyncio.to_thread(describe)
             await self._mark_unrelated(parts)
             cursor = replace(cursors[1], before_failures=None)
-            is_stored = await advance((cursors[0], cursor), parts, releases, discarded_height)
+            is_stored = await self.database.run(
+                advance, (cursors[0], cursor), parts, releases, discarded_height
+            )
 
         if not await work.has_failures():
             if (error := await attempt(store_at_once(), ITEM_TIMEOUT_S)) is None:
                 return is_stored
             if is_outage(error):
                 raise error
-        if not await advance((cursors[0], cursors[0]), (), (), discarded_height):
+        if not await self.database.run(advance, (cursors[0], cursors[0]), (), (), discarded_height):
             return False
         await work.add(await asyncio.to_thread(encode))
         before_failures = cursors[0].before_failures or cursors[0]
-        return await advance((cursors[0], replace(cursors[1], before_failures=before_failures)))
+        return await self.database.run(
+            advance, (cursors[0], replace(cursors[1], before_failures=before_failures))
+        )
 
     def _entry_work(self, source: str) -> BatchWork:
         add_entries = partial(self._add_entries, source)

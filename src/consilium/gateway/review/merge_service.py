@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
-from consilium.database import referrals, staff_merges
+from consilium.database import DatabaseTransaction, referrals, staff_merges
+from consilium.database.exchange import registrations, schema as exchange, work
 from consilium.database.staff_merges import Decision, Merge, MergedPatient
 from consilium.gateway.audit.events import REVIEW, Activity
 from consilium.gateway.audit.trail import AuditTrail
@@ -40,7 +41,8 @@ class MergeService:
     def __init__(
         self, queue: ReviewQueue, institution: Session, staff: Reviewer, audit: AuditTrail | None
     ) -> None:
-        queue.database.prepare(referrals.SCHEMA)
+        for store in (referrals, exchange):
+            queue.database.prepare(store.SCHEMA)
         self._queue = queue
         self._database = queue.database
         self._journal = IntakeJournal(queue.database)
@@ -64,7 +66,11 @@ class MergeService:
                 for account in (survivor, retired):
                     if self._journal.find_person(account) is None:
                         raise Refused("merge.conflict", f"{account.hex()} is not this institution's patient")
-                return staff_merges.merge_accounts(transaction, survivor, retired, self._decision(reason))
+                made_merge = staff_merges.merge_accounts(
+                    transaction, survivor, retired, self._decision(reason)
+                )
+                _update_sharing(transaction, staff_merges.patient_of(transaction, survivor).accounts)
+                return made_merge
 
         merge = await self._audited("made", await self._database.run(store))
         await Denials(self._institution, self._database).review_merge(survivor, merge.number)
@@ -112,6 +118,7 @@ class MergeService:
                 for account in accounts:  # A block in one account no longer withholds the others' referrals.
                     for referral in referrals.of_patient(transaction, account):
                         referrals.wake(transaction, replace(referral, withheld=()))
+                _update_sharing(transaction, accounts)
                 return staff_merges.undo(transaction, current_merge, self._decision(reason))
 
         return await self._audited("undone", await self._database.run(store))
@@ -180,3 +187,10 @@ def describe(merge: Merge) -> dict[str, Any]:
         "made": decision_value(merge.made),
         "undone": None if merge.undone is None else decision_value(merge.undone),
     }
+
+
+def _update_sharing(transaction: DatabaseTransaction, accounts: Sequence[bytes]) -> None:
+    """Queue the accounts, because choices and treatments follow the whole patient."""
+    for account in accounts:
+        if registrations.find(transaction, account) is not None:
+            work.request(transaction, account)

@@ -33,7 +33,7 @@ from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.ingredients import ingredients_by_entry
-from consilium.gateway.charts.links import readable_links
+from consilium.gateway.charts.links import provider_link_records, readable_links
 from consilium.gateway.charts.merged import joined, open_other_accounts, other_accounts
 from consilium.gateway.charts.openings import SUMMARY_TYPES
 from consilium.gateway.charts.records import ReadChart
@@ -41,7 +41,6 @@ from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.exchange.search_status import ChartSummary, SearchStatus
 from consilium.gateway.gate.ledger_limits import Limit
 from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.authentication import TokenResolver
@@ -51,6 +50,7 @@ from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.releasable import releasable_documents
 from consilium.gateway.staff.routes import ROOT, person
+from consilium.gateway.staff.search_status import ChartSummary, SearchStatus
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ledger.errors import Refused
 
@@ -244,7 +244,8 @@ def _contents(
     """Return the chart's fingerprint, its medications' ingredients, and two lists of readable records.
 
     The lists hold the sensitive records, and the documents that the institution could relabel as normal. `large` is
-    always empty, and remains for the portals of earlier releases.
+    always empty, and remains for the portals of earlier releases. `link_records` lists the providers' link documents,
+    if there are any.
     """
     if chart_read is None:
         return {"mark": "", "sensitive": [], "releasable": [], "large": [], "ingredients": {}}
@@ -255,7 +256,9 @@ def _contents(
             chart_read.chart, chart_read.sensitive, institution, classification_table
         )
     ]
+    link_ids = [record_id.hex() for record_id in provider_link_records(chart_read.chart)]
     return {
+        **({"link_records": link_ids} if link_ids else {}),
         "mark": chart_fingerprint(chart_read.chart),
         "sensitive": sensitive_ids,
         "releasable": releasable_ids,

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
 from consilium.database import care_relationships, following
-from consilium.database.exchange import registrations, work
+from consilium.database.exchange import registrations, schema, work
 from consilium.database.exchange.registrations import Registration
 from consilium.database.exchange.schema import SCHEMA
 from consilium.ingest.matching.exchange_events import VISIT_TYPES
@@ -97,6 +97,23 @@ def unindexed_accounts(journal: IntakeJournal) -> list[bytes]:
                 if registration is None or not registration.is_loaded or registration.outcome == "waiting":
                     unindexed.append(account)
     return unindexed
+
+
+def note_first_start(journal: IntakeJournal) -> None:
+    """Note once whether the institution has patients from before the exchange. This blocks."""
+    with journal.database.read() as transaction:
+        if schema.setting(transaction, schema.NEEDS_INDEXING) is not None:
+            return
+    accounts = journal.accounts()
+    with journal.database.write() as transaction:
+        has_older_patients = len(accounts) > sum(registrations.outcome_counts(transaction).values())
+        schema.put_setting(transaction, schema.NEEDS_INDEXING, "yes" if has_older_patients else "")
+
+
+def note_all_queued(journal: IntakeJournal) -> None:
+    """Note that every existing patient has a registration. This blocks."""
+    with journal.database.write() as transaction:
+        schema.put_setting(transaction, schema.NEEDS_INDEXING, "")
 
 
 async def queue_registration(session: Session, journal: IntakeJournal, account: bytes) -> None:

@@ -345,14 +345,19 @@ class IntakeJournal:
             filings.note(transaction, identity, types, now_ms)
 
     def note_care(
-        self, identity: bytes, versions: Sequence[care_events.Version], creator: bytes, now_ms: int
+        self,
+        identity: bytes,
+        versions: Sequence[care_events.Version],
+        creator: bytes,
+        now_ms: int,
+        is_live: bool = True,
     ) -> None:
-        """Durably store what new records say about a patient's care and death."""
+        """Durably store what records say about a patient's care and death. Older records are not `is_live`."""
         with self.database.write() as transaction:
             self._fence(transaction, self.database.patient_ref(identity))
             is_new_chart = not self.has_records(identity)
             care_events.note(transaction, identity, versions, creator, now_ms, is_new_chart=is_new_chart)
-            exchange_events.note(transaction, identity, versions, now_ms)
+            exchange_events.note(transaction, identity, versions, now_ms, is_live=is_live)
 
     def reports_death(self, identity: bytes) -> bool:
         """Return whether an import has noted a patient's death."""

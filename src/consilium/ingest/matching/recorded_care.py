@@ -41,7 +41,7 @@ async def note_current(session: Session, journal: IntakeJournal, patient: bytes)
     if histories := await asyncio.to_thread(
         _histories, journal, patient, (), _CURRENT_TYPES, session.clock_ms
     ):
-        await _note(session, journal, patient, histories, await own_lines(session, patient))
+        await _note(session, journal, patient, histories, await own_lines(session, patient), is_live=False)
 
 
 def _histories(
@@ -70,6 +70,8 @@ async def _note(
     patient: bytes,
     histories: Sequence[Sequence[RecordFingerprint]],
     record_lines: Sequence[RecordLine],
+    *,
+    is_live: bool = True,
 ) -> None:
     """Note each resource whose newest version is in `record_lines`. Its signer counts as the creator of the care."""
     lines_by_record = {line.record: line for line in record_lines}
@@ -89,4 +91,6 @@ async def _note(
         updated_ms = newest.updated_ms or (line.anchored_ms if creator else 0)
         version = Version(newest._replace(updated_ms=updated_ms), earlier, payload)
         versions = await with_names(session, [version])
-        await journal.database.write_grouped(journal.note_care, patient, versions, creator, session.clock_ms)
+        await journal.database.write_grouped(
+            journal.note_care, patient, versions, creator, session.clock_ms, is_live
+        )

@@ -10,9 +10,9 @@ from consilium.database.exchange.schema import SCHEMA
 from consilium.formats.person_matching.discovery import Demographics, PersonName
 from consilium.gateway.exchange.desk_routes import DeskRoutes
 from consilium.gateway.exchange.review_routes import MatchRoutes
-from consilium.gateway.exchange.search_status import SearchStatus
 from consilium.gateway.exchange.staff_access import StaffAccess
 from consilium.gateway.staff import chart_status
+from consilium.gateway.staff.search_status import SearchStatus
 from tests.unit.gateway.review.merge_fixtures import open_clinic
 
 STRANGER = Demographics(names=(PersonName("Norah", "Whitlock"),), birth_date="1961-04-12")

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from consilium.appkit.cli.nodes import Node
+from consilium.cli.context.audit import audit_trail_of, reviewer_of
 from consilium.cli.context.nodes import Target
-from consilium.cli.records.review import audit_trail_of, reviewer_of
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:

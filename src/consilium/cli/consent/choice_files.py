@@ -7,7 +7,7 @@ from typing import Any
 
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer
-from consilium.cli.sharing.store import audit, exchange_database
+from consilium.cli.context.exchange_store import audit, exchange_database
 from consilium.client.operations.consent import sharing
 from consilium.client.session import Session
 from consilium.client.wallet.managed import ManagedWallet

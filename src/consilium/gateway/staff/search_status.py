@@ -73,7 +73,7 @@ class Searches:
         results = [
             (registration, result)
             for registration in self.registrations
-            if (result := registration.results.get(provider)) is not None
+            if (result := registration.results.get(provider)) is not None and not result.is_provisional
         ]
         # Sensitive care may ask for a search that never runs, and the status must not reveal that care.
         is_outdated = all(
