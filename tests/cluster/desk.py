@@ -34,14 +34,17 @@ class Desk:
         return str(self.folder / name)
 
     async def run(self, *arguments: str, status: int = 0) -> Any:
+        return json.loads(await self.output(*arguments, "--json", status=status))
+
+    async def output(self, *arguments: str, status: int = 0) -> str:
         environment = {
             "CONSILIUM_PASSPHRASE": PASSPHRASE,
             CLOCK_VARIABLE: str(self.cluster.folder / CLOCK_FILE),
         }
         await self.cluster.wait_level()
-        done = await asyncio.to_thread(CliRunner().invoke, app, [*arguments, "--json"], env=environment)
+        done = await asyncio.to_thread(CliRunner().invoke, app, arguments, env=environment)
         assert done.exit_code == status, f"{arguments}\n{done.output}"
-        return json.loads(done.stdout)
+        return done.stdout
 
     async def refused(self, code: str, *arguments: str, status: int = 1) -> None:
         error = (await self.run(*arguments, status=status))["error"]

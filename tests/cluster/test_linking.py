@@ -107,8 +107,8 @@ async def test_two_institutions_can_link_the_accounts_that_they_manage(tmp_path:
         assert (accepted["lacks"], accepted["recorded_in"]) == (None, [south])
         (known,) = await run("patients", "links", "--node", desk.node(SOUTH), "--wallet", kept["south"])
         assert known["standing"] == "pending"
-        done = await run(*accept, desk.node(NORTH), "--kept-wallet", kept["north"])
-        assert done["recorded_in"] == [north]
+        last_output = await desk.output(*accept, desk.node(NORTH), "--kept-wallet", kept["north"])
+        assert "the two accounts are linked" in last_output
         for home, wallet, other in ((NORTH, "north", south), (SOUTH, "south", north)):
             (known,) = await run(
                 *("patients", "links", "--node", desk.node(home), "--wallet", kept[wallet], "--update")

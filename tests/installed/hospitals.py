@@ -32,7 +32,10 @@ MEMBER_FILE, FOUNDERS_FILE, TRIAL_PORTS = code_blocks(PAGE, "toml")
 (ADMISSION,) = code_blocks(PAGE, "hl7")
 NAMES_BY_CARD = {"st-anna": "St. Anna", "north": "North", "harbour": "Harbour", "valley": "Valley"}
 PORTS_PER_MEMBER = 5
-CLIENT = f'\n[clients.growth]\nname = "Growth chart"\nredirects = ["{BACK}"]\n'
+WITHOUT_HARDENING = {'operators = ["anna.json", "ben.json"]\n': "", '[keys.offline]\npublic_key = ""\n': ""}
+"""`tests/cluster/test_member_setup.py` also follows the page's step that protects the keys."""
+EHR_SCOPE = "openid fhirUser user/*.cruds"
+CLIENT = f'\n[clients.growth]\nname = "EHR"\nredirects = ["{BACK}"]\nscope = "{EHR_SCOPE}"\n'
 
 
 class RefreshingProvider(Provider):
@@ -110,7 +113,7 @@ class Staff:
     async def log_in(self, stack, provider, fhir, node_folder):
         """Log the doctor in to her EHR, and the receptionist to the portal."""
         self.fhir, clients, portal = fhir, [], addresses(node_config(node_folder))[0]
-        applications = {"grace": ("openid fhirUser user/*.cruds",), "omar": (PORTAL_SCOPE, PORTAL, portal)}
+        applications = {"grace": (EHR_SCOPE,), "omar": (PORTAL_SCOPE, PORTAL, portal)}
         for login, application in applications.items():
             http = await stack.enter_async_context(
                 aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True))
@@ -223,8 +226,8 @@ async def founded_hospitals(programs, folder, count, sharing, settings=""):
             ports = reservation.ports[index::count]
             write_files(folder / card, NAMES_BY_CARD[card], ports, backups / card, provider.issuer)
             (folder / card / "network.toml").write_text(founders_file)
-            with (folder / card / "member.toml").open("a") as member_file:
-                member_file.write(settings)
+            member_file = folder / card / "member.toml"
+            member_file.write_text(replaced(member_file.read_text(), WITHOUT_HARDENING) + settings)
             hospitals.append(Hospital(index, ports[-1], Terminal(programs, folder / card)))
         await asyncio.gather(*(hospital.apply() for hospital in hospitals))
         for card in cards:

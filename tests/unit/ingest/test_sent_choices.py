@@ -21,7 +21,8 @@ from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.choice_sheet import read_sheet
 from consilium.ingest.consent.choices import stated_choice
-from consilium.ingest.matching.exchange_backfill import load_registration
+from consilium.ingest.matching import exchange_backfill
+from consilium.ingest.matching.exchange_backfill import load_registration, queue_registration
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
@@ -109,6 +110,13 @@ def report():
 )
 def test_a_consent_that_says_more_than_a_choice_is_none(provision):
     assert stated_choice(consent(provision), 1_800_000_000_000) is None
+
+
+async def test_a_lasting_permit_for_everybodys_treatment_of_general_records_is_an_agreement(ward):
+    label = {"system": "urn:consilium:record-class", "code": "general"}
+    await ward.post(PERMIT | {"period": {"end": "2099-12-31"}, "securityLabel": [label]}, 201)
+    assert await ward.decision() == "agreed"
+    assert await consents_of(ward.session.rpc, ward.account()) == []
 
 
 async def test_only_a_newer_dated_agreement_lifts_a_posted_refusal(ward):
@@ -205,3 +213,66 @@ async def test_indexing_rebuilds_the_registration_that_a_live_import_makes(ward,
         loaded = registrations.find(transaction, ward.account())
     assert (loaded.sources, loaded.is_hidden, loaded.is_loaded) == (live.sources, is_sensitive, True)
     assert await load_registration(ward.session, ward.journal, ward.account()) == loaded
+
+
+@pytest.mark.parametrize(
+    "raw",
+    [
+        b"record number,decision,date\nA-100-77,refused,2020-03-01",
+        b"\xef\xbb\xbfRecord Number;Decision;Date\r\nA-100-77;Refused;01.03.2020\r\n;;\r\n\r\n",
+        b"sep=;\r\nMRN;Choice;Signed\r\n A-100-77 ; opt out ; 2020-03-01 \r\n",
+        b'Date\tName\tDecision\tMRN\r2020-03-01 00:00:00\t"Lind, Nora"\tdeny\tA-100-77\r',
+        "MRN;Decision;Date;Reference\r\nA-100-77;refused;1.3.2020;Ordner M\u00fcller\r\n".encode("cp1252"),
+        b"MRN,Decision,Date,Reference\nA-100-77,refused,2020-03-01\nA-100-77,refused,2020-03-01,\n",
+    ],
+    ids=["plain", "Excel", "separator line", "tabs", "Windows-1252", "short and repeated rows"],
+)
+async def test_the_usual_forms_of_a_spreadsheet_give_the_same_choice(ward, raw):
+    sheet = read_sheet(raw, ward.journal, [SYSTEM], UTC, ward.session.clock_ms, "")
+    assert sheet.problems == []
+    assert [(form.account, form.decision, form.chosen_ms) for form in sheet.forms] == [
+        (ward.account(), "refused", 1_583_020_800_000)
+    ]
+
+
+async def test_a_file_that_is_no_list_of_choices_is_refused(ward, report, tmp_path):
+    path = tmp_path / "choices.csv"
+    for raw, system in [
+        (b"", SYSTEM),
+        (b"PK\x03\x04\x14\x00\x06\x00\x08\x00", SYSTEM),
+        (b"A-100-77;refused;2020-03-01\n", SYSTEM),
+        (b"MRN;Decision;Date\nA-100-77;refused;2999-03-01\n", SYSTEM),
+        (b"MRN;Decision;Date\nA-100-77;refused;2020-03-01\n", "urn:oid:9.9"),
+        (b"MRN;Decision;Date\nA-100-77;refused;2020-03-01\n", ""),
+    ]:
+        path.write_bytes(raw)
+        with pytest.raises(Refused, match=r"cli\.bad_value"):
+            await ward.run(import_command.import_, report, path, system)
+    assert not ward.forms()
+
+
+async def test_indexing_changes_nothing_in_a_dry_run_and_continues_after_an_outage(ward, report):
+    for number in range(2):
+        identifier = NORA["identifier"][0] | {"value": f"B-200-{number}"}
+        await ward.connector(NORA | {"id": f"other-{number}", "identifier": [identifier]})
+    await ward.drain()
+    with ward.database.write() as transaction:
+        transaction.execute(REGISTRATIONS.delete())
+    counts = (await ward.run(index_command.index, report, dry_run=True)).value
+    assert (counts["queued"], counts["waiting"]) == (3, 0)
+
+    async def fail_for_nora(session, journal, account):
+        if account == ward.account():
+            raise Refused("rpc.timeout")
+        await queue_registration(session, journal, account)
+
+    with (
+        mock.patch.object(exchange_backfill, "queue_registration", fail_for_nora),
+        pytest.raises(Refused, match=r"rpc\.timeout"),
+    ):
+        await ward.run(index_command.index, report)
+    assert (await ward.run(index_command.index, report, dry_run=True)).value["waiting"] == 2
+    assert (await ward.run(index_command.index, report)).value["waiting"] == 3
+    report.note.assert_called_with(
+        "No gateway is running. Start one, and it indexes the waiting registrations."
+    )

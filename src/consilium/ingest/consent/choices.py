@@ -10,7 +10,7 @@ import msgspec
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.access.consent import DENY
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.contracts.kernel.purposes import PARENT, PURPOSES
 from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE
 from consilium.contracts.people.choices import AGREED, REFUSED, Decision
@@ -138,7 +138,7 @@ def _permits_treatment(resource: Mapping[str, Any], root: Mapping[str, Any]) -> 
         _folded(root.get("type")) == "permit"
         and not _restricts(resource)
         and purposes == {"TREAT"}
-        and labels <= {(RECORD_CLASS, GENERAL)}
+        and labels <= {(RECORD_CLASS, NAMES[GENERAL])}
         and not resource.keys() & {"policy", "implicitRules", "modifierExtension", "extension"}
         and all(check.get("verified") is True for check in parts(resource.get("verification")))
     )

@@ -215,12 +215,16 @@ def compare_terms(run: Run, network_files: NetworkFiles) -> None:
         if founders.missing_cards:
             return
         terms = founders.terms()
-        if terms.sharing is not None:
+        if (wanted_rule := terms.sharing_rule(card.institution for card in founders.cards)) is not None:
             rule = await session.state(choices.RULE)
             # The members may have added providers since the founding, so only a missing one counts.
             providers = set(terms.providers or ())
             if rule is None or rule.default != terms.sharing or not providers <= set(rule.providers):
-                run.wait("vote", f"The members must vote for `consilium governance sharing {terms.sharing}`.")
+                # The vote replaces the list, so the command names the current providers too.
+                listed_ids = sorted({*providers, *(rule or wanted_rule).providers})
+                options = "".join(f" --provider {provider.hex()}" for provider in listed_ids)
+                command = f"consilium governance sharing {terms.sharing}{options}"
+                run.wait("vote", f"The members must vote for `{command}`.")
         institutions = await session.states(IDENTITIES, [card.institution for card in founders.cards])
         for card, institution in zip(founders.cards, institutions, strict=True):
             if institution is None:
