@@ -107,6 +107,42 @@ async def test_a_co_signer_signs_a_pending_declaration_by_its_code(room: Room) -
     assert (await room.ask("GET", f"declarations/{made['code']}"))["second"] == second
 
 
+async def test_one_co_signature_covers_all_of_a_patients_accounts(room: Room) -> None:
+    first, until_ms, licence = room.session(room.dora), later(room.care, 600_000), bytes(16)
+    bodies = [
+        emergency.declaration(account, "danger-to-life", licence, until_ms, None)
+        for account in (room.care.patient.identity, bytes(range(16)))
+    ]
+    body, other_body = (codec.encode(one).hex() for one in bodies)
+    longer_body = codec.encode(msgspec.structs.replace(bodies[1], not_after=until_ms + 1)).hex()
+    await room.ask("POST", "declarations", {"body": body, "other_bodies": [longer_body]}, 400)
+    code = (await room.ask("POST", "declarations", {"body": body, "other_bodies": [other_body]}, 201))["code"]
+    signed, other_signed = (
+        attestation.attest(
+            first.chain_id,
+            first.identity,
+            "emergency.declare",
+            msgspec.structs.replace(one, second_credential=licence),
+            room.sam,
+        )
+        for one in bodies
+    )
+    second = {
+        "credential": licence.hex(),
+        "identity": signed.identity.hex(),
+        "key": signed.key.hex(),
+        "signature": signed.signature.hex(),
+    }
+    for wrong_signatures in ([], [signed.signature.hex()]):
+        request = second | {"other_signatures": wrong_signatures}
+        refused = await room.ask("POST", f"declarations/{code}", request, 400, token="")
+        assert code_of(refused) == "attestation.bad_signature"
+    second["other_signatures"] = [other_signed.signature.hex()]
+    await room.ask("POST", f"declarations/{code}", second, 201, token="")
+    waiting = await room.ask("GET", f"declarations/{code}")
+    assert (waiting["other_bodies"], waiting["second"]) == ([other_body], second)
+
+
 async def test_an_unknown_declaration_code_is_reported(room: Room) -> None:
     assert code_of(await room.ask("GET", "declarations/BBBBBBBB", status=404)) == "staffroom.unknown_code"
 
