@@ -73,7 +73,8 @@ def test_the_demo_runs_alone_and_its_suggested_commands_work(home: Path) -> None
     story = run_story_and_reject_a_second_demo(home)
     if roles_process := processes.running(home / FOLDER, ROLES_PID_FILE):
         roles_process.send(signal.SIGSTOP)  # This test needs none of the sample data that the process loads.
-    assert re.findall(r"^(\d)\. ", story, flags=re.MULTILINE) == ["1", "2", "3", "4"]
+    assert re.findall(r"^(\d)\. ", story, flags=re.MULTILINE) == ["1", "2", "3", "4", "5"]
+    assert "shows her allergy from St. Anna: Penicillin" in " ".join(story.split())
     answers = re.findall(r"^ +((?:Yes|No): .*)$", story, flags=re.MULTILINE)
     assert answers == ["No: Ada has not allowed it", "Yes: Ada has allowed it", "No: Ada has not allowed it"]
     assert max(map(len, story.splitlines())) <= COLUMNS
@@ -98,7 +99,7 @@ def test_the_demo_runs_alone_and_its_suggested_commands_work(home: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("moment", "presses"), [("Four hospitals", 1), ("Four hospitals", 3), ("1. ", 3), ("4. ", 1)]
+    ("moment", "presses"), [("Four hospitals", 1), ("Four hospitals", 3), ("1. ", 3), ("4. ", 1), ("5. ", 1)]
 )
 def test_interrupting_the_demo_leaves_no_processes_or_files(moment: str, presses: int, home: Path) -> None:
     # An interrupt before the story meets the start of the nodes, so those processes must start as a user's do.

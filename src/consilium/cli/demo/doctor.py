@@ -8,7 +8,9 @@ file, so together they can open the chart in an emergency.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -21,6 +23,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet, save
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import variable_of
 from consilium.config.staff_names import note_login
 from consilium.contracts.people import identity
 from consilium.runtime.clock import wall_ms
@@ -111,18 +114,25 @@ def wallet_paths(folder: Path) -> tuple[Path, Path]:
     return folder / "dr-lee.wallet", folder / "dr-moss.wallet"
 
 
-def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) -> bool:
+def open_endpoint(
+    node: NodeFolder,
+    check: Callable[[], None] = lambda: None,
+    mllp_port: int | None = None,
+    owner: AsyncExitStack | None = None,
+) -> bool:
     """Start the FHIR gateway, and return False if it exits or does not listen in time.
 
     This function calls `check` while it waits, and `check` may raise an exception to end the wait. The gateway reuses
     its previous port if that is free, so that open pages keep working. Start-up takes seconds, so the port is reserved
-    until the gateway listens.
+    until the gateway listens. Only this run takes a feed at `mllp_port`. The gateway ends when `owner` closes.
     """
     if endpoint(node.path) is not None:
         return True
     with reserve_port(LOOPBACK, node.config().gateway.port) as port:
         change_config(node.path / CONFIG_FILE, {**GATEWAY_SETTINGS, "gateway.port": str(port)}, {})
-        return Sidecar(PROGRAM, ENDPOINT_PID_FILE, LOG_FILE, START_TIMEOUT_S).start(node.path, port, check)
+        feed = {} if mllp_port is None else {variable_of("gateway", "mllp_port"): str(mllp_port)}
+        sidecar = Sidecar(PROGRAM, ENDPOINT_PID_FILE, LOG_FILE, START_TIMEOUT_S)
+        return sidecar.start(node.path, port, check, os.environ | feed, owner)
 
 
 def endpoint(node: Path) -> ProcessMark | None:

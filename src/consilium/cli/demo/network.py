@@ -9,7 +9,7 @@ import asyncio
 import os
 import shlex
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, AsyncExitStack
 from datetime import date
 from pathlib import Path
 from typing import Final
@@ -104,12 +104,16 @@ async def _create_and_run_story(
             progress=step,
         )
         payloads, _ = await asyncio.gather(asyncio.to_thread(_chart), _start_nodes(folder, step))
-    story = Story(folder, teller).tell(payloads)
-    if not is_built():
-        return await story
-    # The gateway takes seconds to start, so it starts during the story. `_print_next_steps` reports a failure.
-    gateway = asyncio.to_thread(doctor.open_endpoint, open_cluster(folder)[AWAY], interruption.check)
-    patient, _ = await asyncio.gather(story, gateway)
+    from consilium.cli.demo import first_day  # `_chart` has imported most of what this needs.
+
+    async with AsyncExitStack() as stack:
+        day = first_day.FirstDay(folder, stack)
+        # The gateways take seconds to start, so they start during Ada's story.
+        patient, _ = await asyncio.gather(
+            Story(folder, teller).tell(payloads), day.connect_feeds(interruption.check, keeps_gateways=True)
+        )
+        teller.heading(f"{first_day.GIVEN}'s records follow her after one signature")
+        await day.share(HOSPITALS[first_day.HOLDER], HOSPITALS[first_day.READER], teller.tell)
     return patient
 
 

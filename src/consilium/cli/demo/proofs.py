@@ -5,8 +5,8 @@ grants consent, the request is allowed, and each resource is compared byte for b
 then revokes consent, and the next request is denied. Halfway through, the primary is killed.
 
 The last patient demonstrates consent for sensitive records, break-glass access with review, and erasure. Finally,
-the demo checks the access log, verifies all receipts and the erasure certificate with only the genesis file, and
-searches every node's files for the patients' names.
+the demo checks the access log, verifies all receipts and the erasure certificate with only the genesis file, runs the
+first day (`first_day`), and searches every node's files for the patients' names.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from typing import Any
 
 from consilium.cli.demo.decision_text import describe_decision
 from consilium.cli.demo.emergencies import break_glass, consent_to_sensitive, enrol_ward
+from consilium.cli.demo.first_day import HOLDER, READER, FirstDay
 from consilium.cli.demo.interruption import Interruption
 from consilium.cli.demo.steps import access_log, erase_and_verify, search_for_plaintext, verify_accounting
 from consilium.cli.demo.tally import DemoFailed, Patient, Tally
@@ -76,7 +77,12 @@ class Demo:
         await self._run_emergency_steps(self._patients[-1])
         await self._check_log()
         await self._show_accounting(self._patients[0])
-        await self._erase_patient(self._patients[-1])
+        # The erasure mostly waits for the holders, so the first day runs meanwhile.
+        _, first_day_lines = await asyncio.gather(
+            self._erase_patient(self._patients[-1]), self._run_first_day()
+        )
+        for line in first_day_lines:
+            self._print_line(line)
         await self._verify_receipts()
         start_s = monotonic_s()
         folders = [node.path for node in self._cluster.nodes]
@@ -322,6 +328,21 @@ class Demo:
             patient,
             expect_allowed=False,
         )
+
+    async def _run_first_day(self) -> list[str]:
+        """Run the first day, and return its description."""
+        start_s = monotonic_s()
+        lines = ["The members vote for opt-in, and two of them connect their feeds:"]
+        async with AsyncExitStack() as stack:
+            day = FirstDay(self._cluster.folder, stack)
+            await day.connect_feeds(lambda: None, keeps_gateways=False)
+            self.tally.outside_allergy_ms = await day.share(
+                f"Institution {HOLDER + 1}",
+                f"Institution {READER + 1}",
+                lambda text: lines.append(f"  {text}"),
+            )
+        self.tally.spent("first day", start_s)
+        return lines
 
     async def _verify_receipts(self) -> None:
         start_s = monotonic_s()
