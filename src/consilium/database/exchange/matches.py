@@ -41,6 +41,7 @@ class Match(msgspec.Struct, frozen=True):
         needs_review: Whether only a reviewer may link the pair.
         reviewer: The name of the person who has confirmed or rejected the pair.
         must_tell: Whether the other provider still needs the link, or news of the review.
+        was_undone: Whether the pair was linked, and proved to be two people.
     """
 
     account: bytes
@@ -58,6 +59,7 @@ class Match(msgspec.Struct, frozen=True):
     needs_review: bool = False
     reviewer: str = ""
     must_tell: bool = False
+    was_undone: bool = False
 
 
 def find(transaction: DatabaseTransaction, account: bytes, other: bytes) -> Match | None:
@@ -103,14 +105,15 @@ def conflicts(transaction: DatabaseTransaction, match: Match) -> bool:
     """Return whether linking a pair would join two accounts that must not be joined without a review.
 
     That is so if the account has a link to another account of the same provider, or to one that a veto separates from
-    the new one. It is also so if the other account has a link to another of our patients.
+    the new one. It is also so if the other account has a link to another of our patients, or if a link of the account
+    was undone, because a third provider could link itself to both people.
     """
     own_accounts = people.person_in(transaction, match.account).merged
+    own_matches = [own_match for account in own_accounts for own_match in of_account(transaction, account)]
+    if any(own_match.was_undone for own_match in own_matches):
+        return True
     rivals = [
-        rival
-        for account in own_accounts
-        for rival in of_account(transaction, account)
-        if rival.other != match.other and rival.state in ("certain", "linked")
+        rival for rival in own_matches if rival.other != match.other and rival.state in ("certain", "linked")
     ]
     return any(
         rival.member == match.member or discovery.is_vetoed(rival.demographics, match.demographics)
@@ -180,12 +183,15 @@ def end_link(
             needs_review=not is_wrong,
             reviewer=match.reviewer if is_wrong else "",
             must_tell=False,
+            was_undone=is_wrong,
         ),
     )
     work.request(transaction, match.account)
     for account in people.person_in(transaction, match.account).merged if is_wrong else ():
         for other_match in of_account(transaction, account):
             end_link(transaction, other_match, now_ms, is_wrong=False)
+            if other_match.state == "certain":  # The other half of this link may be on its way.
+                save(transaction, replace(other_match, state="doubtful", needs_review=True, reviewer=""))
 
 
 def _is_pair(transaction: DatabaseTransaction, account: bytes, other: bytes) -> sa.ColumnElement[bool]:
