@@ -13,7 +13,8 @@ from random import Random
 import pytest
 
 from consilium.testkit.simulation import model
-from consilium.testkit.simulation.declarations import ERASED, ONLY_ALLOWED
+from consilium.testkit.simulation.actions.exchange import RIGHT_LINKS
+from consilium.testkit.simulation.declarations import DRAINED, ERASED, ONLY_ALLOWED
 from consilium.testkit.simulation.inboxes import NO_FORBIDDEN_NOTICE, NOTIFIED_ONCE
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.replacements import REPLACED
@@ -31,6 +32,7 @@ FIXED_SEEDS = {
     3: (50, "trials datasets questions genomes rewards", "research"),
     4: (50, "agreements directory federation register timestamps", "feeds"),
     12: (40, "recovery", ""),
+    13: (60, "", "exchange faults operations"),
     21: (26, "", "notices referrals faults"),
 }
 """The steps of each seed's story, the applications that it must reach, and the other groups that it may use.
@@ -108,6 +110,20 @@ def test_a_view_that_ignores_a_prescribers_decision_is_detected(view):
     )
     assert invariant == "all views of the medication list agree"
     assert view in detail
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("fault", "expected_invariant"), [("twin", ONLY_ALLOWED), ("undone", RIGHT_LINKS), ("refusal", DRAINED)]
+)
+def test_a_fault_in_the_exchange_is_detected(fault, expected_invariant):
+    command = [sys.executable, "-m", "tests.simulation.exchange_faults", fault]
+    invariant, detail = json.loads(
+        subprocess.run(command, cwd=PROJECT, stdout=subprocess.PIPE, check=True).stdout
+    )
+    assert invariant == expected_invariant, detail
+    assert "rela" in detail  # The detail names Mirela or her twin Marela.
 
 
 @pytest.mark.integration

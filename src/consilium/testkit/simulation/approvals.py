@@ -129,7 +129,8 @@ async def vote(world: World, member: Institution, *words: str) -> None:
     await world.network.settle()
 
 
-async def _open_proposals(world: World, member: Institution) -> list[str]:
+async def open_proposals(world: World, member: Institution) -> list[str]:
+    """Return the ids of the proposals that still wait for votes."""
     lines, now_ms = await governance.proposals(member.rpc), world.model.now_ms()
     return [line.proposal.hex() for line in lines if line.standing(now_ms) == "open"]
 
@@ -139,7 +140,7 @@ async def approve_proposal(world: World, proposal: str, voters: Iterable[Institu
     await world.settle()
     for voter in voters:
         await vote(world, voter, "vote", proposal)
-        if proposal not in await _open_proposals(world, voter):
+        if proposal not in await open_proposals(world, voter):
             return
     raise Violation(DRAINED, "a proposal is still open although all members have approved it")
 
@@ -147,9 +148,9 @@ async def approve_proposal(world: World, proposal: str, voters: Iterable[Institu
 async def decide(world: World, *options: str) -> None:
     """Let one member run `governance propose` with these options, and let the others approve."""
     proposer, *voters = world.network.members
-    earlier_proposals = await _open_proposals(world, proposer)
+    earlier_proposals = await open_proposals(world, proposer)
     await vote(world, proposer, "propose", *options, "--yes")
     (proposal,) = (
-        proposal for proposal in await _open_proposals(world, proposer) if proposal not in earlier_proposals
+        proposal for proposal in await open_proposals(world, proposer) if proposal not in earlier_proposals
     )
     await approve_proposal(world, proposal, voters)

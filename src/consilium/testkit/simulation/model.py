@@ -19,6 +19,7 @@ GENERAL: Final = "general"
 CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
 """The categories that the stories use. A provision that has all of them covers every category."""
 ONLY_GENERAL: Final = frozenset({GENERAL})
+CLAIMED: Final = "claimed account"
 FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
 PHARMACY_KINDS: Final = (
     "AllergyIntolerance",
@@ -179,6 +180,8 @@ class Model:
         self.emergencies: list[Provision] = []
         self.disclosures: list[Disclosure] = []
         self.merges: list[Merge] = []
+        self.has_exchange = False
+        """Whether the members have chosen a default for sharing, so that hospitals attest treatments by themselves."""
 
     @property
     def accounts(self) -> list[str]:
@@ -305,7 +308,13 @@ class Model:
             negate(self.is_blocked(patient, reader.institution, category)),
             negate(self.is_dead(patient)),
         )
-        has_basis = reader.institution == item.author or has_consent
+        # After a claim, the hospital that held the account attests a treatment while it cares for the patient.
+        person = self.people.get(patient)
+        is_former_holder = (
+            person is not None and CLAIMED in person.states and reader.institution == person.institution
+        )
+        may_treat = self.has_exchange and is_former_holder and category == GENERAL
+        has_basis = any_of((reader.institution == item.author, has_consent, None if may_treat else False))
         may_read = all_of(has_basis, negate(self.is_blocked(patient, reader.name, category)))
         # An emergency overrides everything above, but only for the requests that name it as their purpose.
         return any_of((may_read, all_of(self.covers(self.emergencies, patient, reader.name, category), None)))

@@ -12,7 +12,7 @@ from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import import_bundle
 from consilium.testkit.simulation.declarations import Action, pick, require
-from consilium.testkit.simulation.model import CLINICIANS, Person
+from consilium.testkit.simulation.model import CLAIMED, CLINICIANS, Person
 from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
 
@@ -21,7 +21,6 @@ HOSPITALS: Final = ("North", "South")
 PATIENTS: Final = ("Ada", "Ben", "Cleo", "Dev", "Eva", "Finn")
 TEMPORARY_STAFF: Final = ("Lowe", "Moss", "Nash")
 """The cast is small, so that many actions meet at the same people."""
-CLAIMED: Final = "claimed account"
 ISSUER: Final = "West"
 DAY_MS: Final = 86_400_000
 LICENCE_MS: Final = 30 * 365 * DAY_MS
