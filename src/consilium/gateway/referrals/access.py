@@ -55,6 +55,11 @@ def with_block(scope: Scope, extent: Extent) -> Scope:
     return replace(scope, permitted=scope.permitted - blocked_ids, blocked=scope.blocked | blocked_ids)
 
 
+def with_treatment(scope: Scope) -> Scope:
+    """Return the scope that a provider will have once it has attested a treatment."""
+    return replace(scope, permitted=scope.permitted | (set(scope.general) - scope.blocked))
+
+
 async def lacks_write_basis(institution: Session, author: bytes, patient: bytes) -> bool:
     """Return whether a member's records would be unconfirmed, and a consent would prevent that."""
     now_ms = institution.clock_ms

@@ -30,6 +30,7 @@ from consilium.gateway.charts.records import ChartReader, record_categories
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.referrals import access, effects
 from consilium.gateway.referrals.own_records import Content, addresses_of, belongs, read_own, versions_of
+from consilium.gateway.referrals.treatments import ReferralTreatments
 from consilium.ingest.classification.links import order_names
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.validation.sender_addresses import DELETED
@@ -68,6 +69,7 @@ class Refresher:
         self._session = services.session
         self._database = services.database
         self._reader = reader
+        self._treatments = ReferralTreatments(services.session, services.database)
         self._requester = FhirRequester(
             services.session, is_service=True, automated=True, permitted_only=True
         )
@@ -106,6 +108,8 @@ class Refresher:
             return _Look(
                 referral, is_void=request is not None or self._is_older(referral, UNANSWERED_REPEAT_MS)
             )
+        if referral.role == "recipient" and referral.progress is None and sender != own_id:
+            await self._treatments.update(referral)  # The recipient may need it to read the request.
         scope = await self._own_scope(patient)
         is_stopped = referral.role == "sender" and await self._database.query(self._is_stopped, patient)
         ordered = sorted(histories, key=lambda history: history is not request)
@@ -266,13 +270,18 @@ class Refresher:
         if referral.peer == own_id or progress is None:
             return _Look(referral, tuple(line.record for line in own_lines))
         peer_scope = await self._peer_scope(referral.peer, patient)
+        is_covered = await self._treatments.update(referral) and referral.role == "sender"
+        if is_covered:
+            peer_scope, scope = access.with_treatment(peer_scope), await self._own_scope(patient)
         current = access.compartments_of([line for line in own_lines if line.later is None])
         request_lines = [line for line in own_lines if line.record == progress.request.record]
         is_waiting, needs = not all(map(peer_scope.permits, request_lines)), list[Need]()
         if referral.role == "recipient" and progress.state != "cancelled":
             needs = access.need_of(referral.peer, peer_scope, current)
         elif referral.role == "sender" and progress.state in OPEN_STATES:
-            lacks_basis = await access.lacks_write_basis(self._session, referral.peer, patient)
+            lacks_basis = not is_covered and await access.lacks_write_basis(
+                self._session, referral.peer, patient
+            )
             needs = access.need_of(referral.peer, peer_scope, current, lacks_basis=lacks_basis)
             # The reply is likely to have the categories of the request and its letter.
             needs += access.need_of(own_id, scope, {*scope.general, *current})
