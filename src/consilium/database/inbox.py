@@ -36,6 +36,7 @@ Kind = Literal[
     "medication-change",
     "wrong-link",
     "sharing-ended",
+    "sharing-ending",
 ]
 State = Literal["waiting", "open", "done"]
 Change = Literal["", "corrected", "withdrawn", "outdated", "erased"]
@@ -380,15 +381,17 @@ def restored_ms(transaction: DatabaseTransaction) -> int:
     return 0 if value is None else transaction.unpack(value, int)
 
 
-def bookmark(transaction: DatabaseTransaction) -> str | None:
-    """Return the position up to which the ledger's events have been queued."""
-    value = _setting(transaction, "bookmark")
+def bookmark(
+    transaction: DatabaseTransaction, name: Literal["bookmark", "access bookmark"] = "bookmark"
+) -> str | None:
+    """Return the position up to which a job has handled the ledger's events."""
+    value = _setting(transaction, name)
     return None if value is None else transaction.unpack(value, str)
 
 
 def put_setting(
     transaction: DatabaseTransaction,
-    name: Literal["teams", "absences", "restored_ms", "bookmark"],
+    name: Literal["teams", "absences", "restored_ms", "bookmark", "access bookmark"],
     value: object,
 ) -> None:
     """Replace the value that the function with this name returns."""

@@ -27,6 +27,7 @@ from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.inbox import link_search
+from consilium.gateway.inbox.access_warnings import AccessWarnings
 from consilium.gateway.inbox.routes import is_clinician
 from consilium.gateway.inbox.views import Named
 from consilium.gateway.inbox.visibility import roles_allow
@@ -74,13 +75,19 @@ class TeamRoutes:
     """Handles the routes. `pass_on` gives the items of those who are unavailable to their teams."""
 
     def __init__(
-        self, services: Services, tokens: TokenResolver, staff: People, pass_on: Callable[[], Awaitable[None]]
+        self,
+        services: Services,
+        tokens: TokenResolver,
+        staff: People,
+        pass_on: Callable[[], Awaitable[None]],
+        warnings: AccessWarnings,
     ) -> None:
         self._services = services
         self._database = services.database
         self._tokens = tokens
         self._staff = staff
         self._pass_on = pass_on
+        self._warnings = warnings
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
@@ -118,6 +125,8 @@ class TeamRoutes:
                 team=(await read_value(request, Registration)).team,
             )
         await self._database.run(self._store_registration, accounts, follower)
+        for account in accounts:
+            await self._warnings.update(account)
         return await self._followers(requester, accounts)
 
     def _store_registration(self, accounts: Collection[bytes], follower: Follower | None) -> None:

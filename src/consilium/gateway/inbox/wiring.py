@@ -11,6 +11,7 @@ from consilium.gateway.applications.context import Services
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.charts.records import ChartReader
+from consilium.gateway.inbox.access_warnings import AccessWarnings
 from consilium.gateway.inbox.checker import Checker
 from consilium.gateway.inbox.collector import Collector
 from consilium.gateway.inbox.deadlines import Deadlines
@@ -56,10 +57,11 @@ class Inbox:
         )
         self._checker = Checker(database, notice_reader, lambda: session.clock_ms)
         self._collector = Collector(session, database, services.gate, self._checker.job.wake)
+        self._warnings = AccessWarnings(session, database)
         visibility = Visibility(session, services.gate, reader)
         self.routes = [
             *InboxRoutes(services, smart.at_portal, visibility, staff, feeds).routes(),
-            *TeamRoutes(services, smart.at_portal, staff, self._deadlines.pass_on).routes(),
+            *TeamRoutes(services, smart.at_portal, staff, self._deadlines.pass_on, self._warnings).routes(),
         ]
 
     def jobs(self) -> list[BackgroundJob]:
@@ -67,6 +69,7 @@ class Inbox:
         return [
             self._collector.job,
             self._checker.job,
+            self._warnings.job,
             self._deadlines.job,
             Periodic("inbox.absences", ROSTER_INTERVAL_S, self._deadlines.pass_on),
         ]

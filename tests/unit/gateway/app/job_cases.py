@@ -96,6 +96,16 @@ async def _inbox_events(site):
     return missing(counter(site, inbox.CHECKS))
 
 
+@case("inbox.access")
+async def _inbox_access_warnings(site):
+    def warning(patient):
+        return inbox.Item(patient, "access of a former doctor", "sharing-ended", (inbox.Part("End"),))
+
+    store_each(site, inbox.add, warning, site.now_ms())
+    publish(site, consent.REVOKED)
+    return counter(site, inbox.ITEMS)
+
+
 @case("inbox.checks")
 async def _inbox_checks(site):
     store_each(site, inbox.queue_check, lambda patient: inbox.Check(patient, "erasure", site.now_ms()))

@@ -44,6 +44,7 @@ export default {
   "today.kind.medication-stop": "Medikament andernorts abgesetzt",
   "today.kind.medication-pause": "Medikament andernorts pausiert",
   "today.kind.sharing-ended": "Keine Mitteilungen mehr von einer anderen Einrichtung",
+  "today.kind.sharing-ending": "Mitteilungen von anderen Einrichtungen laufen aus",
   "today.kind.wrong-link": "Externe Einträge gehören womöglich zu einer anderen Person",
   "today.kind.medication-resume": "Medikament andernorts fortgesetzt",
   "today.kind.medication-change": "Dosierung andernorts geändert",

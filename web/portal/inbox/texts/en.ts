@@ -44,6 +44,7 @@ export default {
   "today.kind.medication-stop": "Medicine stopped elsewhere",
   "today.kind.medication-pause": "Medicine paused elsewhere",
   "today.kind.sharing-ended": "No more notices from another provider",
+  "today.kind.sharing-ending": "Notices from other providers are ending",
   "today.kind.wrong-link": "Outside records may be another person's",
   "today.kind.medication-resume": "Medicine resumed elsewhere",
   "today.kind.medication-change": "Dosage changed elsewhere",
