@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from consilium.formats.json_duplicate_keys import refuse_repeated
     from consilium.formats.money import currency_code, digits_of, minor_units, written as format_money
     from consilium.formats.national_identifiers import ANYWHERE, SCHEMES, OfficialNumber, official_number
+    from consilium.formats.patient_numbers import unstated_number
     from consilium.formats.secret_codes import CODE_CHARS, CODE_TEXT_CHARS_MAX, GROUP_CHARS, SECRET_BYTES
     from consilium.formats.us_core import missing_data
     from consilium.runtime.display_names import (
@@ -152,6 +153,7 @@ __all__ = [
     "terminology",
     "text_files",
     "typed_dates",
+    "unstated_number",
     "values",
     "views",
     "xml_of",

@@ -50,15 +50,15 @@ export async function searchPatients(shift: Shift, text: string, { isNetworkWide
   const response: { patients: FoundPatient[]; is_complete: boolean } = await fhir.post(`${fhir.base.replace(/fhir$/, "staff")}/patients/_search`, { text });
   remember(shift, response.patients);
   const notes = response.is_complete ? [] : [t("picker.incomplete")];
-  if (response.patients.length || !isNetworkWide) return { patients: response.patients, notes };
+  if (response.patients.length) return { patients: response.patients, notes };
   const typedId = idIn(text);
+  if (!isNetworkWide || !(typedId || NETWORK_CODE.test(text))) return { patients: [], notes: [...notes, t("picker.onlyHere")] };
   const { id, warnings } = typedId ? { id: (await patientExists(shift.session, typedId, findsErased)) ? typedId : "", warnings: [] } : await matchOnNetwork(shift, text);
   const patients = id ? [(!typedId && (await findPatient(shift, id))) || unregisteredPatient(id)] : [];
   return { patients, notes: [...notes, ...warnings] };
 }
 
 async function matchOnNetwork({ fhir }: Shift, text: string): Promise<{ id: string; warnings: string[] }> {
-  if (!NETWORK_CODE.test(text)) return { id: "", warnings: [] };
   const { entry = [] }: { entry?: MatchEntry[] } = await fhir.post("Patient/$match", { resourceType: "Patient", identifier: [{ value: text }] });
   const issues = entry.flatMap(({ resource }) => resource.issue ?? []);
   return { id: entry.find(({ search }) => search?.mode === "match")?.resource.id ?? "", warnings: issues.map((issue) => issue.details?.text ?? "") };

@@ -36,6 +36,7 @@ export default {
   "picker.scan": "Karte scannen",
   "picker.count": { one: "1 Person passt. Prüfen Sie die Angaben und wählen Sie die Person aus.", other: "{count} Personen passen. Prüfen Sie die Angaben und wählen Sie die Person aus." },
   "picker.none": "Es wurde niemand gefunden.",
+  "picker.onlyHere": "Andere Einrichtungen wurden nicht durchsucht.",
   "picker.incomplete": "Dieses Ergebnis kann unvollständig sein. Ergänzen Sie das Geburtsdatum oder suchen Sie später erneut, bevor Sie die Person als neu ansehen.",
   "picker.tooMany": "Zu viele Personen passen. Ergänzen Sie einen weiteren Namen oder das Geburtsdatum.",
   "picker.change": "Andere Person wählen",

@@ -36,6 +36,7 @@ export default {
   "picker.scan": "Scan a card",
   "picker.count": { one: "1 patient matches. Check the details, and pick the patient.", other: "{count} patients match. Check the details, and pick the patient." },
   "picker.none": "No patient was found.",
+  "picker.onlyHere": "Other institutions were not searched.",
   "picker.incomplete": "This result may be incomplete. Add a date of birth, or try again later, before you conclude that the patient is new.",
   "picker.tooMany": "Too many patients match. Add another name or a date of birth.",
   "picker.change": "Change patient",

@@ -59,7 +59,7 @@ export default {
   "referral.step.result": "Das Labor hat einen Befund gesendet.",
   "referral.step.completed": "Der Auftrag wurde als abgeschlossen markiert.",
   "referral.because": "Grund: {reason}",
-  "referral.awaited": "Die behandelte Person wurde gebeten, {institution} die nötigen Unterlagen lesen zu lassen. Sie entscheidet im Portal unter Überweisungen.",
+  "referral.awaited": "Die Person wurde gebeten, {institution} die nötigen Daten lesen zu lassen. Sie entscheidet im Portal unter „Überweisungen“ oder am Empfang unter „Datenaustausch“.",
   "referral.undelivered": "Der Empfänger wurde noch nicht erreicht, und Ihre Einrichtung versucht es weiter. Rufen Sie in dringenden Fällen an.",
   "referral.unshared": "Der Auftrag nennt ein Dokument, das Sie zurzeit nicht lesen können.",
   "referral.inChart": "In der Akte lesen",

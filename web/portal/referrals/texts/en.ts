@@ -59,7 +59,7 @@ export default {
   "referral.step.result": "The laboratory sent a result.",
   "referral.step.completed": "It was marked as completed.",
   "referral.because": "Reason: {reason}",
-  "referral.awaited": "Waiting for the patient, who has been asked to let {institution} read the records that this needs. The patient decides in the portal, under Referrals.",
+  "referral.awaited": "Waiting for the patient, who has been asked to let {institution} read the records that this needs. The patient decides in the portal, under Referrals, or at reception, under Sharing.",
   "referral.undelivered": "The recipient has not been reached yet, and your institution keeps trying. Telephone if it is urgent.",
   "referral.unshared": "The request names a document that you cannot read at present.",
   "referral.inChart": "Read it in the chart",

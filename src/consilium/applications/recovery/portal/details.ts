@@ -5,11 +5,12 @@ import { type Field, formatDate, type FormValues, isoDay, t } from "consilium-we
 import { textField } from "./desk.ts";
 
 const CONTACT_FIELDS = ["phone", "email", "street", "postal_code", "city"] as const;
-const FIELDS = ["given", "family", "born", ...CONTACT_FIELDS] as const;
+const FIELDS = ["given", "family", "born", "sex", "national_number", ...CONTACT_FIELDS] as const;
+const SEXES = ["female", "male", "other"];
 
 export type Details = Record<(typeof FIELDS)[number], string>;
 
-export interface Person extends Details {
+export interface Person extends Omit<Details, "national_number"> {
   account: string;
   /** Identifies the state that a correction replaces. */
   version: string;
@@ -23,9 +24,12 @@ export interface Likeness {
   caution: "" | "twins" | "junior";
 }
 
-export const detailsFields = (details?: Details): Field[] => [
+export const detailsFields = (details?: Partial<Details>): Field[] => [
   ...(["given", "family"] as const).map((name) => ({ ...textField(name, t(`reception.${name}`)), value: details?.[name] }) as Field),
   { name: "born", type: "date", label: t("reception.born"), max: isoDay(new Date()), value: details?.born },
+  { name: "sex", type: "select", label: t("reception.sex"), optional: true, value: details?.sex,
+    choices: SEXES.map((value) => ({ value, label: t(`reception.sex.${value}`) })) },
+  { ...textField("national_number", t("exchange.number")), hint: t("reception.nationalNumber.hint"), optional: true, value: details?.national_number } as Field,
   ...CONTACT_FIELDS.map((name) => ({ ...textField(name, t(`reception.${name}`)), optional: true, value: details?.[name] }) as Field),
 ];
 

@@ -6,13 +6,14 @@ import { pairingHost } from "consilium-web/portal/account/host.ts";
 import type { AccountOffer, GuardianOffer } from "consilium-web/portal/account/offers.ts";
 import { openChart } from "consilium-web/portal/chart/open-chart.ts";
 import { actionButton, bullets, type Field, form, type FormValues, type FoundPatient, InputError, patientPicker, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { recordedDay } from "consilium-web/portal/parts/language.js";
 import { short } from "consilium-web/portal/parts/names.js";
 import { quarterDay } from "consilium-web/portal/account/quarter-day.ts";
 import { remember, remembered } from "consilium-web/portal/work/chart-source.js";
 import { nameOrId, type Patient, quarterDays, saveRequest, searchFor, textField } from "./desk.ts";
 import { type Details, detailsFields, detailsOf, type Likeness, likenessNotes, type Person, personSummary } from "./details.ts";
 import { type Invitation, invitationLetter } from "./invitation.ts";
-import { type SharingDesk, sharingDesk } from "./sharing.ts";
+import "./sharing.ts";
 
 const HOUR_MS = 60 * 60 * 1000;
 
@@ -40,30 +41,27 @@ class ReceptionPage extends WorkPage {
   #newPatient: (Details & { number: string }) | undefined;
   /** The details that are being corrected. */
   #person: Person | undefined;
-  #sharing: SharingDesk | undefined;
+  /** Whether the network and this user can record a choice about sharing. */
+  #canRecordChoice = false;
   #institution = "";
   #search = { number: "", born: "" };
   #recordNumber = "";
+  #born = "";
   #pickedGuardian: FoundPatient | null = null;
 
   override async load(): Promise<void> {
     this.#institution = (await this.session.state("identity", this.session.identity)).sponsor;
     await this.loadNames([this.#institution]);
+    if (!this.found || this.task) return;
     // Reception's other tasks must work even if the sharing desk is closed to this user.
-    this.#sharing = this.found && await this.shift.fhir.get(this.#staffUrl(`sharing/${this.found.account}`)).catch(() => undefined);
-  }
-
-  #staffUrl(path: string): string {
-    return this.shift.fhir.base.replace(/fhir$/, `staff/${path}`);
+    this.#canRecordChoice = await this.api.get<{ can_record: boolean }>(`/staff/sharing/${this.found.account}`).then((desk) => desk.can_record, () => false);
   }
 
   #sharingDesk(patient: Patient): unknown {
-    const send = async (path: string, body: object): Promise<void> => {
-      await this.shift.fhir.post(this.#staffUrl(path), body);
-      await this.refresh();
-    };
-    return html`<p>${this.#button(t("shell.back"), () => this.#show(patient), "link")}</p><h2 tabindex="-1">${patient.name}</h2>
-      <p>${this.#button(t("exchange.reload"), () => this.refresh())}</p>${this.#sharing && sharingDesk(this.#sharing, patient.account, patient.name, send)}`;
+    const details = [this.#born && t("picker.born", { date: recordedDay(this.#born) }), this.#recordNumber].filter(Boolean).join(" · ");
+    return html`<p>${this.#button(t("shell.back"), () => this.#show(patient), "link")}</p>
+      <div class="desk-patient"><h2 tabindex="-1"><bdi>${patient.name}</bdi></h2><p>${details}</p></div>
+      <cs-sharing-desk .api=${this.api} .account=${patient.account} .patientText=${`${patient.name} · ${details}`}></cs-sharing-desk>`;
   }
 
   /** Shows a patient or a task, and removes the confirmation of the previous one. */
@@ -102,7 +100,7 @@ class ReceptionPage extends WorkPage {
     this.failure = null;
     if (!match) return;
     const search = (this.#search = searchFor(match));
-    this.#recordNumber = match.numbers.join(", ");
+    [this.#recordNumber, this.#born] = [match.numbers.join(", "), match.born];
     try {
       const patient = await this.api.post<Patient>("search", search, "");
       if (search === this.#search) await this.#show(patient);
@@ -137,7 +135,7 @@ class ReceptionPage extends WorkPage {
       return this.querySelector<HTMLElement>("h2")?.focus();
     }
     const patient = await this.api.post<Patient>("patients", { ...details, number, distinct_from: distinctFrom }, key);
-    [this.#search, this.#recordNumber] = [{ number, born: details.born }, number];
+    [this.#search, this.#recordNumber, this.#born] = [{ number, born: details.born }, number, details.born];
     await this.#show(patient, undefined, t("reception.registered", { name: patient.name }));
   }
 
@@ -165,7 +163,7 @@ class ReceptionPage extends WorkPage {
       fields: detailsFields(person),
       submit: async (values, key) => {
         const { account, born, name } = await this.api.post<Person>("corrections", { ...detailsOf(values), patient: person.account, version: person.version }, key);
-        this.#search = searchFor({ id: account, born });
+        [this.#search, this.#born] = [searchFor({ id: account, born }), born];
         await this.#finish(t("reception.correct.done", { name }));
       },
     })}`;
@@ -192,7 +190,7 @@ class ReceptionPage extends WorkPage {
       ${patient.is_managed && !canEnrol ? html`<p>${t("refused.recovery.has_guardian")}</p>` : nothing}
       <div class="buttons">
         ${this.may("visit.book") ? this.#button(t("reception.book"), () => this.#book(patient)) : nothing}
-        ${this.#sharing?.can_record ? this.#button(t("exchange.title"), () => this.#show(patient, "sharing")) : nothing}
+        ${this.#canRecordChoice ? this.#button(t("exchange.title"), () => this.#show(patient, "sharing")) : nothing}
         ${canEnrol ? task("claim", "") : nothing}${canInvite ? task("invite") : nothing}${task("guardian")}${patient.is_managed ? nothing : task("recovery")}
         ${patient.has_strict_powers && guardians.length ? task("end") : nothing}
         ${actionButton({ label: t("reception.correct"), run: () => this.#startCorrection(patient) })}

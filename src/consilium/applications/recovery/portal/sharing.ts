@@ -1,65 +1,193 @@
-// Reception's sharing desk: where a patient was found, and her choice (gateway/exchange/desk_routes.py).
+// <cs-sharing-desk> shows where a patient was found, and records her choice about sharing.
 
 import { html, nothing } from "lit";
-import { actionButton, type Field, form, t, tag } from "consilium-web/portal/parts/kit.ts";
-import { listed, moment } from "consilium-web/portal/parts/language.js";
+import { Refused } from "consilium-web/client/refused.js";
+import { successCallout } from "consilium-web/portal/parts/callout.ts";
+import { actionButton, type Api, type Field, form, type FormValues, t, tag, type Tone } from "consilium-web/portal/parts/kit.ts";
+import { moment } from "consilium-web/portal/parts/language.js";
+import { Part } from "consilium-web/portal/parts/part.js";
+import { textField } from "./desk.ts";
+import type { ChoiceRequest, Permit, Provider, RecordedForm, SharingDesk } from "./sharing-api.ts";
+import { categoryText, paperForm, paperReceipt } from "./sharing-papers.ts";
 
-interface Provider { name: string; state: string; time_ms: number | null; account?: string; linked_to?: string }
-interface SharingForm { form: string; decision: string; state: string; chosen_ms: number; taken_by: string }
+const POLL_MS = 2_000;
+/** Each look is an entry in the patient's log, so the desk watches a search only for a short time. */
+const POLLS_MAX = 10;
+const USUAL_DAYS = 90;
+const DAYS_MAX = 365;
+const ANSWERS = ["number", "former_family_name", "former_address", "former_postal_code"];
+const TONES: Record<Provider["state"], Tone> = { linked: "good", doubtful: "warning", none: "neutral", "not-searched": "neutral" };
 
-export interface SharingDesk {
-  default: string | null;
-  can_record: boolean;
-  can_lift_refusal: boolean;
-  choice: { decision: string; is_paused: boolean } | null;
-  forms: SharingForm[];
-  provider_names: Record<string, string>;
-  providers: Provider[];
-  answers_left: number;
+const permitOf = (values: FormValues): Permit | undefined => (values.text("decision") === "sensitive"
+  ? { reader: values.text("reader"), categories: values.list("categories"), days: values.number("days") } : undefined);
+
+class SharingDeskElement extends Part {
+  static override properties = { desk: { state: true }, values: { state: true }, sent: { state: true }, paper: { state: true }, error: { state: true } };
+  declare api: Api;
+  declare account: string;
+  /** The patient's name and details, for her form and receipt. */
+  declare patientText: string;
+  declare desk: SharingDesk | undefined;
+  declare values: FormValues | undefined;
+  /** The newest choice that this page has sent, and the gateway's answer. */
+  declare sent: { request: ChoiceRequest; recorded: RecordedForm } | undefined;
+  declare paper: "form" | "receipt" | undefined;
+  declare error: unknown;
+  #timer = 0;
+
+  get #path(): string {
+    return `/staff/sharing/${this.account}`;
+  }
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    void this.#watch();
+  }
+
+  override disconnectedCallback(): void {
+    super.disconnectedCallback();
+    clearTimeout(this.#timer);
+  }
+
+  /** Reloads the desk, and again while a choice or a search is under way. It never throws. */
+  async #watch(pollsLeft = POLLS_MAX): Promise<void> {
+    clearTimeout(this.#timer);
+    try {
+      // Only a repeated request grants the permit of a form that had to wait for the ledger.
+      if (this.sent?.recorded.state === "pending") await this.#send(this.sent.request);
+      [this.desk, this.error] = [await this.api.get<SharingDesk>(this.#path), undefined];
+    } catch (error) {
+      this.error = error;
+    }
+    const isPending = this.sent?.recorded.state === "pending";
+    clearTimeout(this.#timer);
+    if (this.isConnected && !this.error && (isPending || (pollsLeft && this.#isSearching))) {
+      this.#timer = window.setTimeout(() => this.#watch(isPending ? POLLS_MAX : pollsLeft - 1), POLL_MS);
+    }
+  }
+
+  get #isSharing(): boolean {
+    return this.desk?.choice ? this.desk.choice.decision === "agreed" : this.desk?.default === "opt-out";
+  }
+
+  get #isSearching(): boolean {
+    return this.#isSharing && Boolean(this.desk?.providers.some((provider) => provider.state === "not-searched" || provider.is_outdated));
+  }
+
+  async #send(request: ChoiceRequest): Promise<void> {
+    this.sent = { request, recorded: await this.api.post<RecordedForm>(`${this.#path}/choice`, request, request.form) };
+  }
+
+  async #print(paper: "form" | "receipt"): Promise<void> {
+    this.paper = paper;
+    await this.updateComplete;
+    print();
+  }
+
+  override render(): unknown {
+    const { desk } = this;
+    const failure = html`<cs-refusal .error=${this.error} .retry=${() => this.#watch()}></cs-refusal>`;
+    if (!desk) return this.error ? failure : html`<p class="busy">${t("shell.loading")}</p>`;
+    return html`${failure}${this.#outcome(desk)}<p role="status">${this.#status(desk)}</p>
+      <div class="sharing-desk">${desk.default ? this.#providers(desk) : nothing}
+        <section class="card"><header><h3>${t("exchange.choice")}</h3>
+          <button type="button" class="link" @click=${() => this.#print("form")}>${t("exchange.print.form")}</button></header>${this.#choiceForm(desk)}</section></div>
+      ${this.#paper(desk)}`;
+  }
+
+  #paper(desk: SharingDesk): unknown {
+    const newest = this.sent?.recorded ?? desk.forms.at(-1);
+    if (this.paper === "receipt" && newest) return paperReceipt(desk, this.patientText, newest, this.sent?.request.sensitive);
+    const permit = this.values && permitOf(this.values);
+    return paperForm(desk, this.patientText, permit?.reader && permit.categories.length && permit.days ? permit : undefined);
+  }
+
+  #status({ choice, forms }: SharingDesk): unknown {
+    const { recorded_by_name: recorder, chosen_ms: chosenMs } = choice ?? {};
+    return html`<b>${t(`exchange.now.${choice?.is_paused ? "paused" : choice?.decision ?? "unasked"}`)}</b>
+      ${recorder && chosenMs ? t("exchange.now.recorder", { name: recorder, date: new Date(chosenMs) }) : nothing}
+      ${forms.length ? html`<button type="button" class="link" @click=${() => this.#print("receipt")}>${t("exchange.print.receipt")}</button>` : nothing}`;
+  }
+
+  #outcome(desk: SharingDesk): unknown {
+    const newest = this.sent?.recorded ?? desk.forms.at(-1);
+    if (newest?.state === "pending") return html`<p class="inset-text" role="status">${t(this.sent?.request.sensitive ? "exchange.pending.permit" : "exchange.pending")}</p>`;
+    if (!this.sent) return newest?.state === "refused" ? html`<p class="inset-text">${t("exchange.notAccepted")}</p>` : nothing;
+    const { request, recorded: { sensitive } } = this.sent;
+    if (sensitive?.state !== "not-granted") return successCallout(t(sensitive ? "exchange.recorded.permit" : "exchange.recorded"));
+    return html`<p class="inset-text" role="alert">${t("exchange.permitFailed")}</p>
+      <cs-refusal .error=${new Refused(sensitive.error)}></cs-refusal><p>${actionButton({ label: t("shell.again"), run: () => this.#send(request) })}</p>`;
+  }
+
+  #providers(desk: SharingDesk): unknown {
+    const isDoubtful = desk.providers.some(({ state }) => state === "doubtful");
+    return html`<section class="card"><header><h3>${t("exchange.found")}</h3>
+        <button type="button" class="link" @click=${() => this.#watch()}>${t("exchange.reload")}</button></header>
+      ${!desk.choice && !this.#isSharing ? html`<p class="soft">${t("exchange.searchWaits")}</p>` : nothing}
+      <ul class="rows">${desk.providers.map((provider) => this.#provider(provider))}</ul>
+      ${isDoubtful ? this.#answersForm(desk) : nothing}</section>`;
+  }
+
+  #provider({ name, state, time_ms: timeMs, account, linked_to: ownAccount, is_outdated: isOutdated }: Provider): unknown {
+    const undo = async (key: string): Promise<void> => {
+      await this.api.post(`/staff/matches/${ownAccount}/${account}/undo`, {}, key);
+      await this.#watch();
+    };
+    return html`<li><p><b>${name}</b> ${tag(t(`exchange.${state}`), TONES[state])}</p>
+      ${timeMs ? html`<p class="soft">${t(isOutdated ? "exchange.askingAgain" : `exchange.${state}.means`, { when: moment(timeMs) })}</p>` : nothing}
+      ${account ? html`<details><summary>${t("exchange.undo")}</summary><p>${t("exchange.undo.effect")}</p>
+        ${actionButton({ label: t("exchange.undo.confirm"), subject: name, style: "danger", run: undo })}</details>` : nothing}</li>`;
+  }
+
+  #answersForm({ answers_left: count }: SharingDesk): unknown {
+    if (count <= 0) return html`<p>${t("exchange.noAttempts")}</p>`;
+    return html`<h4>${t("exchange.ask")}</h4>${form({
+      button: t("exchange.check"),
+      fields: ANSWERS.map((name) => ({ ...textField(name, t(`exchange.${name}`)), optional: true })),
+      extra: html`<p class="soft">${t("exchange.attempts", { count })}</p>`,
+      submit: async (values, key) => {
+        await this.api.post(`${this.#path}/answers`, Object.fromEntries(ANSWERS.map((name) => [name, values.text(name)])), key);
+        await this.#watch();
+      },
+    })}`;
+  }
+
+  #choiceForm(desk: SharingDesk): unknown {
+    const canAgree = desk.choice?.decision === "refused" ? desk.can_lift_refusal : desk.default !== null;
+    const decisions = [...(canAgree ? ["agreed"] : []), ...(canAgree && desk.sensitive_categories.length ? ["sensitive"] : []), "refused"];
+    const decision = this.values?.text("decision");
+    const needsSignature = (values: FormValues) => (decision === "sensitive" && values.text("evidence") !== "signed" ? t("exchange.needsSignature") : undefined);
+    const fields: Field[] = [
+      { name: "decision", type: "radios", label: t("exchange.decision"), hint: !canAgree && desk.choice ? t("exchange.cannotLift") : undefined,
+        choices: decisions.map((value) => ({ value, label: t(`exchange.${value}`), hint: t(`exchange.${value}.hint`) })) },
+      ...(decision === "sensitive" ? this.#permitFields(desk) : []),
+      ...(decision === "refused" ? [{ name: "keep", type: "checkbox", label: t("exchange.keep"), optional: true } as const] : []),
+      { name: "evidence", type: "radios", label: t("exchange.evidence"), validate: needsSignature,
+        choices: ["signed", "spoken", "guardian"].map((value) => ({ value, label: t(`exchange.${value}`) })) },
+      { ...textField("reference", t("exchange.reference")), hint: t("exchange.reference.hint"), optional: decision !== "sensitive" },
+    ];
+    return form({ button: t("exchange.record"), fields, change: (values) => (this.values = values), submit: (values, key) => this.#record(values, key) });
+  }
+
+  #permitFields(desk: SharingDesk): Field[] {
+    return [
+      { name: "reader", type: "select", label: t("exchange.reader"), hint: t("exchange.reader.hint", { institution: desk.institution }),
+        choices: Object.entries(desk.provider_names).map(([value, label]) => ({ value, label })) },
+      { name: "categories", type: "checkboxes", label: t("exchange.categories"),
+        choices: desk.sensitive_categories.map((value) => ({ value, label: categoryText(value).replace(/^./, (letter) => letter.toUpperCase()) })) },
+      { name: "days", type: "number", label: t("exchange.days"), value: USUAL_DAYS, min: 1, max: DAYS_MAX, integer: true },
+    ];
+  }
+
+  async #record(values: FormValues, key: string): Promise<void> {
+    await this.#send({
+      form: key.replaceAll("-", ""), decision: values.text("decision") === "refused" ? "refused" : "agreed", evidence: values.text("evidence"),
+      reference: values.text("reference"), keep_permits: values.checked("keep"), sensitive: permitOf(values),
+    });
+    this.values = undefined;
+    await this.#watch();
+    await this.updateComplete;
+    this.querySelector<HTMLElement>(".success-banner")?.focus();
+  }
 }
-
-/** Posts to a path below `/staff`, and reloads the desk. */
-type Send = (path: string, body: object) => Promise<void>;
-
-function providerRow({ name, state, time_ms: timeMs, account, linked_to: ownAccount }: Provider, send: Send): unknown {
-  return html`<li><b>${name}</b> ${tag(t(`exchange.${state}`), state === "linked" ? "good" : state === "doubtful" ? "warning" : "neutral")} ${timeMs ? moment(timeMs) : nothing}
-    ${account ? html`<details><summary>${t("exchange.undo")}</summary><p>${t("exchange.undo.effect")}</p>
-      ${actionButton({ label: t("exchange.undo.confirm"), subject: name, style: "danger", run: () => send(`matches/${ownAccount}/${account}/undo`, {}) })}</details>` : nothing}</li>`;
-}
-
-function answersForm(account: string, send: Send): unknown {
-  const names = ["number", "former_family_name", "former_address"];
-  return form({
-    button: t("exchange.check"),
-    fields: names.map((name) => ({ name, label: t(`exchange.${name}`), optional: true, maxLength: 200 })),
-    submit: (values) => send(`sharing/${account}/answers`, Object.fromEntries(names.map((name) => [name, values.text(name)]))),
-  });
-}
-
-function choiceForm(desk: SharingDesk, account: string, send: Send): unknown {
-  const canAgree = desk.choice?.decision === "refused" ? desk.can_lift_refusal : desk.default !== null;
-  const radios = (name: string, choices: string[]): Field =>
-    ({ name, type: "radios", label: t(`exchange.${name}`), choices: choices.map((value) => ({ value, label: t(`exchange.${value}`) })) });
-  return form({
-    button: t("exchange.record"),
-    fields: [radios("decision", canAgree ? ["agreed", "refused"] : ["refused"]), radios("evidence", ["signed", "spoken", "guardian"]),
-      { name: "keep", type: "checkbox", label: t("exchange.keep"), optional: true }],
-    submit: (values, key) => send(`sharing/${account}/choice`,
-      { form: key.replaceAll("-", ""), decision: values.text("decision"), evidence: values.text("evidence"), keep_permits: values.checked("keep") }),
-  });
-}
-
-/** Renders both panels. The second prints the form, with a receipt for the newest choice. */
-export function sharingDesk(desk: SharingDesk, account: string, name: string, send: Send): unknown {
-  const { choice, providers } = desk;
-  const newest = desk.forms.at(-1);
-  return html`<div class="sharing-desk">${desk.default ? html`<section class="card"><h3>${t("exchange.found")}</h3>
-      <ul class="rows">${providers.map((provider) => providerRow(provider, send))}</ul>
-      ${desk.answers_left > 0 && providers.some(({ state }) => state === "doubtful") ? answersForm(account, send) : nothing}</section>` : nothing}
-    <section class="card"><p><b>${t(`exchange.now.${choice?.is_paused ? "paused" : choice?.decision ?? "unasked"}`)}</b></p>
-      <article class="invitation-letter"><h3>${t("exchange.title")}: <bdi>${name}</bdi></h3>
-        ${desk.default ? html`<p>${t("exchange.terms", { names: listed(Object.values(desk.provider_names)) })}</p>` : nothing}<p>${t("exchange.limits")}</p>
-        <p>☐ ${t("exchange.agreed")} ☐ ${t("exchange.refused")}</p><p>${t("exchange.signature")} ______________</p>
-        ${newest ? html`<p role="status">${t(`exchange.receipt.${newest.state}`)} ${t(`exchange.${newest.decision}`)} · ${moment(newest.chosen_ms)} · ${newest.taken_by} · <span class="code">${newest.form}</span></p>` : nothing}
-      </article><button type="button" class="second" @click=${() => print()}>${t("exchange.print")}</button>${choiceForm(desk, account, send)}</section></div>`;
-}
+customElements.define("cs-sharing-desk", SharingDeskElement);

@@ -1,0 +1,49 @@
+// The gateway's routes for the sharing desk (gateway/exchange/desk_routes.py).
+
+export type Decision = "agreed" | "refused";
+
+export interface Provider {
+  name: string;
+  state: "linked" | "doubtful" | "none" | "not-searched";
+  time_ms: number | null;
+  account?: string;
+  linked_to?: string;
+  /** Whether the provider has not answered the newest search yet. */
+  is_outdated: boolean;
+}
+
+export interface Permit {
+  reader: string;
+  categories: string[];
+  days: number;
+}
+
+export interface ChoiceRequest {
+  form: string;
+  decision: Decision;
+  evidence: string;
+  reference: string;
+  keep_permits: boolean;
+  sensitive?: Permit;
+}
+
+export interface RecordedForm extends Omit<ChoiceRequest, "sensitive"> {
+  state: "pending" | "recorded" | "refused";
+  chosen_ms: number;
+  taken_by: string;
+  sensitive?: { state: "granted" | "not-granted"; until_ms: number; error: string };
+}
+
+export interface SharingDesk {
+  default: "opt-in" | "opt-out" | null;
+  can_record: boolean;
+  can_lift_refusal: boolean;
+  choice: { decision: Decision; is_paused: boolean; recorded_by_name: string | null; chosen_ms: number | null } | null;
+  forms: RecordedForm[];
+  institution: string;
+  provider_names: Record<string, string>;
+  providers: Provider[];
+  answers_left: number;
+  /** It is empty if the patient has her own keys, because only she can then sign a permit. */
+  sensitive_categories: string[];
+}
