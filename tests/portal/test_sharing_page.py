@@ -79,8 +79,8 @@ async def test_a_patient_shares_records_and_sees_who_read_them(
     await page.get_by_text(", as node-0 calls them").wait_for()
     await page.get_by_text("Shared with insurers, pharmacies, researchers and others (1)").click()
     await page.get_by_text("node-2 shared data about you with node-3 for bills and insurance.").wait_for()
-    await page.get_by_text("Searches for your national identifier (1)").click()
-    await page.get_by_text("node-1 found you by your national identifier.").wait_for()
+    await page.get_by_text("Searches for you (1)").click()
+    await page.get_by_text("node-1 searched for a patient with your details").wait_for()
     await visitor.look("access")
 
     await visitor.turn_to("sharing")

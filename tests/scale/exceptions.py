@@ -20,6 +20,7 @@ READS_EVERYTHING: Final = {
     "task JobRunner.keep_running (replication)": "Its garbage collection looks for envelopes that were never anchored.",
     "task JobRunner.keep_running (vault verification)": "It verifies every stored envelope against its anchor.",
     "GET /apps/vaccination/.well-known/crl/{kid}.json": "The response is the list of all revoked cards.",
+    "GET /apps/console/sharing": "The response counts all of the institution's registrations.",
     "GET /apps/devices/alerts": "The response is the list of all open alerts. It reads no closed one.",
     "POST /apps/prescription/worklist as pharmacist": "It returns all that the pharmacy holds, and reads no other.",
     "GET /apps/claims/desk/payments?side=payer as claims-reviewer": "It lists all amounts due, and reads only those.",

@@ -181,7 +181,7 @@ def _decided(known: dict[str, Any], compartment: str, purpose: str) -> str:
         mandates=tuple((bytes(16), one) for one in mandates),
         relationships=tuple((bytes(16), one) for one in relationships),
         policy_purposes=tuple(known["policyPurposes"]),
-        opt_out=known["optOut"],
+        opt_out=known["optOut"] or CLINIC not in known["providers"],
     )
     question = Question(about, bytes.fromhex(compartment), compartment == GENERAL, purpose, NOW_MS)
     return decide(question).basis
@@ -213,6 +213,7 @@ def test_the_predicted_access_matches_the_ledgers_decision(ask: Ask) -> None:
             treatments=[treated] * draw.randint(0, 1),
             mandates=[{"reader": CLINIC, "purposes": ["PUBHLTH"], "compartments": None}] * draw.randint(0, 1),
             optOut=draw.random() < 0.3,
+            providers=draw.choice([[CLINIC], [CLINIC, WARD], [WARD]]),
         )
 
     cases = [

@@ -1,5 +1,6 @@
 // What a patient decides: who may read, what, for which purposes and until when; and who may not.
 
+import { isEndedByRefusal } from "./choices.ts";
 import { FOREVER } from "./codec.js";
 import { foundersOf } from "./enrolment.js";
 import { eventsOfAll, told } from "./events.js";
@@ -62,7 +63,7 @@ export async function generalOf(session, patient) {
 
 /**
  * The patient's consents, oldest first, each as the ledger proves it: `standing` is "active", "pending", "expired",
- * "revoked", "unconfirmed" for a permit of lost keys, or "suspended" for a permit after the patient's death. None that still matters is missing for the network's founders, and for whoever any of the nodes names; that
+ * "revoked", "ended" for a permit that a refusal to share has ended, "unconfirmed" for a permit of lost keys, or "suspended" for a permit after the patient's death. None that still matters is missing for the network's founders, and for whoever any of the nodes names; that
  * nobody else has one is the nodes' word.
  * @param {import("./session.js").Session} session
  */
@@ -77,12 +78,15 @@ export async function consents(session, patient = session.identity) {
 }
 
 async function consentAt(session, patient, id) {
-  const { value, timeMs } = await session.stateAt("consent", id);
+  let { value, timeMs } = await session.stateAt("consent", id);
   if (value?.patient !== patient) return null;
+  const isEnded = value.revoked_ms === null && (await isEndedByRefusal(session, value));
+  const denials = value.provisions.filter((provision) => provision.effect === "deny");
+  if (isEnded && denials.length) value = { ...value, provisions: denials };
   const [root] = value.provisions;
   return { consent: id, grantee: root.actors?.[0] ?? null, purposes: root.purposes, effect: root.effect,
     compartments: root.compartments, from: root.not_before, until: untilOf(value), grantedMs: value.granted_ms,
-    revokedMs: value.revoked_ms, parent: value.parent, standing: await standingOf(session, value, timeMs),
+    revokedMs: value.revoked_ms, parent: value.parent, standing: isEnded && !denials.length ? "ended" : await standingOf(session, value, timeMs),
     provisions: value.provisions };
 }
 
@@ -135,6 +139,7 @@ async function endedWithGuardianship(session, consent) {
 /** Whether somebody is behind it still (contracts/access/consent.py, `stands` and `opens`). @returns {Promise<boolean>} */
 export async function stands(session, consent) {
   if (consent.revoked_ms !== null) return false;
+  if (consent.provisions.every((provision) => provision.effect === "permit") && (await isEndedByRefusal(session, consent))) return false;
   const generation = (await session.state("account", consent.patient))?.generation ?? 0;
   const isCurrent = consent.generation === generation;
   const denies = consent.granted_by === consent.patient && consent.provisions.some((one) => one.effect === "deny");

@@ -9,6 +9,8 @@ import en from "./texts/en.ts";
 
 addTexts({ en, de });
 
+const LINK_PREFIX_BYTES = 40;
+
 export interface PortalRecord extends SourceRecord {
   /** The page of the application that supplied the record, and what the application says about its state. */
   link?: { href: string; label(): string; state(): unknown };
@@ -43,10 +45,15 @@ export const isSensitive = (record: SourceRecord): boolean => record.categories.
 export const isNew = ({ lastVisitMs }: ChartContext, entry?: PortalEntry): boolean =>
   lastVisitMs !== undefined && entry !== undefined && entry.record.recordedMs > lastVisitMs;
 
+/** Returns whether providers have made or ended a link with a record. The page *Sharing* shows those links instead. */
+const isProviderLink = ({ isFhir, original }: SourceRecord): boolean =>
+  !isFhir && /^\{"format":"consilium-(provider|ended)-link"/.test(new TextDecoder().decode(original?.subarray(0, LINK_PREFIX_BYTES)));
+
 /** Describes records for the reader of a source. */
 export function contextOf(source: ChartSource, records: readonly PortalRecord[], hidesSensitive: boolean): ChartContext {
   const audience = audienceOf(source);
-  const chart = buildChart(hidesSensitive ? records.filter((record) => !isSensitive(record)) : records, { locale: locale(), audience, institution: source.institution });
+  const shown = records.filter((record) => !isProviderLink(record) && !(hidesSensitive && isSensitive(record)));
+  const chart = buildChart(shown, { locale: locale(), audience, institution: source.institution });
   const suppliers = new Set(records.filter((record) => record.isPatientSupplied).map((record) => record.source));
   const nameOf = (id: string) => (suppliers.has(id) ? t("chart.patientSource") : sourceName(source.session, id));
   return { chart, source, audience, isStatic: false, hidesSensitive, sourceName: nameOf };

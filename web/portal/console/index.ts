@@ -17,6 +17,8 @@ export const pages: Listed[] = [
   { ...operating, name: "explorer", element: "cs-explorer", load: () => import("./explorer.ts") },
   { ...operating, name: "monitor", element: "cs-monitor", load: () => import("./monitor.ts") },
   { ...operating, name: "queue", element: "cs-queue", load: () => import("../review/page.ts"), isFor: async (_, shift) => Boolean(shift && (await isReviewer(shift.fhir))) },
+  { ...operating, name: "matches", element: "cs-matches", load: () => import("../exchange/matches-page.ts"), isFor: permitted("console.review") },
+  { ...operating, name: "shares", element: "cs-shares", load: () => import("../exchange/shares-page.ts") },
   { ...operating, name: "staff", element: "cs-staff", load: () => import("./staff.ts"), isFor: permitted("console.staff") },
   // Any role that may merge can follow a link to `merge`. Only reception and reviewers also get the menu entry.
   { name: "merge", element: "cs-merge", load: () => import("../merges/page.ts"), isHidden: true },

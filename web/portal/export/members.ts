@@ -128,6 +128,29 @@ export function mergedAccounts(session: Session, failed: (institution: string) =
   });
 }
 
+/** What the holder of the patient's account has stored about sharing (database/exchange/registrations.py). */
+export interface SharingData {
+  holder: string;
+  /** Whether the holder has answered. If not, the lists are empty. */
+  isComplete: boolean;
+  /** The erasure with the id `end` withdraws the `record` that holds a link. */
+  links: { provider: string; record: string; end: string; time_ms: number }[];
+  /** The holder's newest search at each provider. */
+  searches: { provider: string; time_ms: number }[];
+  choices: { id: string; taken_by: string }[];
+}
+
+/** Asks only the institution that holds the account. */
+export async function sharingData(session: Session): Promise<SharingData> {
+  const [account, identity] = await Promise.all([session.state("account", session.identity), session.state("identity", session.identity)]);
+  const data: SharingData = { holder: account?.manager ?? identity.sponsor, isComplete: true, links: [], searches: [], choices: [] };
+  const items = await collect({ session, omit: () => (data.isComplete = false) }, "applications", async (member) =>
+    (member.institution === data.holder ? await fetchItems(session, member, "data") : []).map((raw) => JSON.parse(itemOf(raw, member.institution))));
+  const section = (name: string) => items.filter((item) => item.application === "sharing" && item.section === name && item.value).map((item) => item.value);
+  const atProvider = (name: string) => section(name).filter((value) => isLookup({ institution: value.provider, time_ms: value.time_ms }));
+  return { ...data, links: atProvider("links"), searches: atProvider("searches"), choices: section("choices") };
+}
+
 /** Returns every member's copy of a consent's encrypted conditions. The caller must check their digest. */
 export const sealedConditions = (session: Session, consent: string): Promise<Uint8Array[]> =>
   collect({ session, omit: ignoreRefusal }, "consent", (member) => fetchItems(session, member, "conditions", { consent }));

@@ -1,6 +1,7 @@
 // Everything on which it depends who may read a patient's records, each proved by the ledger. That nothing else exists is the
 // word of the node.
 
+import { choicesOf, isShared } from "../../client/choices.ts";
 import { consents } from "../../client/consents.js";
 import { CLASSES, classesOf, foundersOf } from "../../client/enrolment.js";
 import { pastEvents } from "../../client/events.js";
@@ -13,7 +14,8 @@ const SETTINGS = { policy_purposes: ["TREAT"], glass_ms_max: 4 * 3_600_000, revi
  * @typedef {Omit<import("./sharing-rules.js").Facts, "consents" | "mandates"> & {
  *   people: Map<string, string | null>, classes: Record<string, string>, preferences: any, settings: typeof SETTINGS, isOwn: boolean,
  *   mandates: any[], consents: Awaited<ReturnType<typeof consents>>, leaseMs: number | null, capacity: string, guests: Set<string>,
- *   ownGuests: Set<string>, relatives: Set<string>, researchByOptOut: boolean}} Known
+ *   ownGuests: Set<string>, relatives: Set<string>, researchByOptOut: boolean,
+ *   choices: import("../../client/choices.ts").Choices, rule: import("../../client/choices.ts").SharingRule | null}} Known
  *   `people` are those who can be chosen: institutions, and persons with the institution that they work for; `guests` read through a link
  */
 
@@ -24,10 +26,10 @@ const SETTINGS = { policy_purposes: ["TREAT"], glass_ms_max: 4 * 3_600_000, revi
  */
 export async function factsOf(session, patient, also = []) {
   const isOwn = patient === session.identity;
-  const [granted, heard, preferences, settings, account, classes, { validators }, { timeMs }, research] = await Promise.all([
+  const [granted, heard, preferences, settings, account, classes, { validators }, { timeMs }, research, choices, rule] = await Promise.all([
     consents(session, patient), eventsOf(session, patient), session.state("preferences", patient), session.state("settings"),
     session.state("account", patient), classesBy(session, patient), session.rpc.call("node.status"), session.stateAt("identity", patient),
-    session.state("research"),
+    session.state("research"), choicesOf(session, patient), session.state("sharing_rule"),
   ]);
   const institutions = new Set([...validators.map((one) => one.institution), ...foundersOf(session.founding)]);
   const [treatments, mandates] = await Promise.all([
@@ -53,7 +55,8 @@ export async function factsOf(session, patient, also = []) {
       ({ relationship: one.id, institution: one.institution, practitioners: one.practitioners, until: Number(one.not_after) })),
     mandates: mandates.filter((one) => one.withdrawn_ms === null && timeMs < one.not_after),
     preferences: { emergency_deny: false, opt_out: false, summary_opt_out: false, ...preferences },
-    optOut: preferences?.opt_out ?? false,
+    choices, rule: rule ?? null, providers: rule?.providers,
+    optOut: Boolean(preferences?.opt_out) || !isShared(choices, rule),
     researchByOptOut: research?.opt_out ?? false,
     policyPurposes: known.policy_purposes,
     compartments: Object.keys(classes),

@@ -13,7 +13,7 @@ export const MAIN_PURPOSES = ["TREAT", "HPAYMT", "HRESCH", "HOPERAT", "PUBHLTH",
  * @typedef {{relationship: string, institution: string, practitioners: string[] | null, until: number}} Treatment
  * @typedef {{reader: string, purposes: string[], compartments: string[] | null, not_before?: number}} Mandate
  * @typedef {{consents: Consent[], treatments: Treatment[], mandates: Mandate[], optOut: boolean, policyPurposes: string[],
- *   general: string[], compartments: string[], nowMs: number}} Facts
+ *   general: string[], compartments: string[], nowMs: number, providers?: string[]}} Facts
  *   `general` are those of the `compartments` that are not sensitive
  */
 
@@ -38,7 +38,8 @@ export function basisOf(facts, parties, compartment, purpose) {
   if (said.includes("deny")) return "denied";
   if (said.includes("permit")) return "consent";
   const isPolicy = !facts.optOut && facts.general.includes(compartment) && facts.policyPurposes.some((one) => asked.includes(one)) &&
-    facts.treatments.some((one) => parties.includes(one.institution) && (one.practitioners?.some((each) => parties.includes(each)) ?? true));
+    facts.treatments.some((one) => parties.includes(one.institution) && (facts.providers?.includes(one.institution) ?? true) &&
+      (one.practitioners?.some((each) => parties.includes(each)) ?? true));
   return isPolicy ? "policy" : "nobody";
 }
 

@@ -3,9 +3,11 @@
 // `…/<purpose>/sensitive` also selects the restricted documents and sensitive categories. `…/<purpose>/<id>-<id>` selects only those compartments.
 
 import { html, nothing } from "lit";
+import { isShared } from "../../client/choices.ts";
 import { deny, grant, revoke } from "../../client/consents.js";
 import { dismiss } from "../../client/guests.js";
 import { setPreferences } from "../../client/preferences.js";
+import "../exchange/choice-panel.ts";
 import { listed, t } from "../parts/language.js";
 import { linkedAccountsWarning } from "../parts/linked-accounts.ts";
 import { calledText, nameOf } from "../parts/names.js";
@@ -36,6 +38,7 @@ class Sharing extends Page {
     const over = this.facts.consents.filter((one) => !standing.includes(one));
     const [allowed, blocked] = ["permit", "deny"].map((effect) => standing.filter((one) => one.effect === effect));
     return html`
+      <cs-choice-panel .session=${this.session} .patient=${this.patient} .facts=${this.facts} .changed=${() => this.reload("[data-rule=choice]")}></cs-choice-panel>
       <div class="buttons first">
         <button @click=${() => this.#decide("permit")}>${t("sharing.allow")}</button>
         <button class="second" @click=${() => this.#decide("deny")}>${t("sharing.block")}</button>
@@ -62,11 +65,12 @@ class Sharing extends Page {
       return sentence("links.may", { who: name(this.session, consent.grantee), what: whatText(this.facts, consent.compartments), until: untilText(consent.until) });
     }
     const { key, ...values } = consentText(consent, this.facts);
+    if (key === "sharing.deny.all" && !consent.grantee) return sentence("choice.deny.everybody", values);
     return sentence(key, { ...values, who: consent.grantee ? name(this.session, consent.grantee) : t("sharing.everybody") });
   }
 
   #rules() {
-    const { treatments, mandates, preferences, settings, isOwn } = this.facts;
+    const { treatments, mandates, preferences, settings, isOwn, optOut, rule, providers } = this.facts;
     const policy = settings.policy_purposes;
     const emergency = settings.second_person ? "sharing.emergency" : "sharing.emergency.alone";
     const key = (one) => (isOwn ? one : `${one}.theirs`);
@@ -75,11 +79,11 @@ class Sharing extends Page {
       <p class="soft">${t(isOwn ? "sharing.rules.why" : "sharing.rules.theirs")}</p>
       <ul class="rows">
         ${policy.length ? html`<li class="act" data-rule="policy"><div>
-          <p>${t(key(preferences.opt_out ? "sharing.policy.out" : "sharing.policy"), { why: listed(policy.map(purposeText)) })}</p>
-          ${preferences.opt_out ? nothing : treatments.map((one) => html`<p>${sentence(key("sharing.treats"),
+          <p>${t(key(preferences.opt_out ? "sharing.policy.out" : optOut ? "choice.policy.closed" : rule ? "choice.policy" : "sharing.policy"), { why: listed(policy.map(purposeText)) })}</p>
+          ${optOut ? nothing : treatments.filter((one) => providers?.includes(one.institution) ?? true).map((one) => html`<p>${sentence(key("sharing.treats"),
             { who: name(this.session, one.institution), until: untilText(one.until) })}
             ${isOwn ? html`<button class="link" @click=${() => this.#endTreatment(one)}>${t("sharing.treats.end")}</button>` : nothing}</p>`)}</div>
-          ${isOwn ? this.#choice("opt_out", preferences.opt_out) : nothing}</li>` : nothing}
+          ${isOwn && (!rule || preferences.opt_out) ? this.#choice("opt_out", preferences.opt_out) : nothing}</li>` : nothing}
         ${this.facts.researchByOptOut ? html`<li class="act" data-rule="research">
           <p>${t(key(preferences.opt_out ? "sharing.research.out" : "sharing.research"))}</p>
           ${isOwn ? this.#choice("opt_out", preferences.opt_out) : nothing}</li>` : nothing}
@@ -133,11 +137,11 @@ class Sharing extends Page {
 
   async #prefer(which, isOut) {
     const { facts, session } = this;
-    const after = { ...facts, optOut: isOut };
+    const after = { ...facts, optOut: isOut || !isShared(facts.choices, facts.rule) };
     const button = t(`sharing.${which}.${isOut ? "refuse" : "back"}`);
     const readers = which === "opt_out" ? [...new Set(facts.treatments.map((one) => one.institution))] : [];
     await this.#sign({ title: t(`sharing.${which}.title`), button, act: () => setPreferences(session, { [which]: isOut }),
-      shows: html`<p>${t(`sharing.${which}.${isOut ? "refuse" : "back"}.means`)}</p>
+      shows: html`<p>${t(which === "opt_out" && !isOut && after.optOut ? "choice.policy.closed" : `sharing.${which}.${isOut ? "refuse" : "back"}.means`)}</p>
         ${which === "opt_out" && facts.researchByOptOut ? html`<p>${t(isOut ? "sharing.research.out" : "sharing.research")}</p>` : nothing}
         ${readers.map((one) => html`<p>${name(session, one)}</p>${preview(facts, after, one)}`)}` }, `[data-rule=${which}]`);
   }

@@ -1,16 +1,20 @@
 // The portal's own tasks: urgent notices, requests for access and new records. They need only the ledger's events.
 
 import { html } from "lit";
+import { consents } from "../../client/consents.js";
 import { erasedKeys } from "../../client/erased-keys.ts";
+import { pastEvents } from "../../client/events.js";
 import type { Task, TaskContext, TaskList } from "../parts/hooks.ts";
 import { t } from "../parts/language.js";
-import { name } from "../parts/sentence.js";
+import { name, sentence } from "../parts/sentence.js";
 import { deliveredRecords, isResult, noticeText, readsChart, recordTitles, seenMark, watchNotices } from "./notice-feed.ts";
 import { type Notice, positionOf } from "./notices.ts";
 
 const NOTICES_MAX = 3;
 /** On a new device, older records do not count as new. */
 const NEW_RECORD_MS = 30 * 86_400_000;
+/** The clinicians who follow her are warned at the same time (gateway/inbox/access_warnings.py). */
+const REMINDER_MS = 5 * 86_400_000;
 
 /** Returns the kind of task that a notice is, or nothing if it is only information. */
 function kindOf({ key, isUrgent, link }: Notice): "urgent" | "request" | "review" | "blocked" | "welcome" | undefined {
@@ -77,6 +81,26 @@ async function referralTasks({ session, patient }: TaskContext): Promise<Task[]>
     ({ page: "my-referrals", title: () => t("my-referrals.task"), detail: () => (isSensitive ? "" : title), tone: "neutral", count: 1 }));
 }
 
+/** Reminds the patient of an institution's permit for treatment that ends soon, unless it was short or a later one follows it. */
+async function expiryTasks({ session, patient }: TaskContext): Promise<Task[]> {
+  const nowMs = Date.now();
+  const endsSoon = (untilMs: number | bigint, grantedMs: number): boolean =>
+    nowMs < untilMs && untilMs <= nowMs + REMINDER_MS && grantedMs + REMINDER_MS < untilMs;
+  let isAnyEnding = false;
+  for await (const { timeMs, data } of pastEvents(session.rpc, { kinds: ["consent.granted"], subject: patient })) {
+    isAnyEnding ||= endsSoon(data.provisions[0].not_after, timeMs);
+  }
+  const permits = (isAnyEnding ? await consents(session, patient) : [])
+    .filter(({ effect, standing, grantee, purposes }) => effect === "permit" && standing === "active" && grantee && purposes?.includes("TREAT"));
+  const endingPermits = permits.filter(({ grantee, until, grantedMs }) =>
+    endsSoon(until, grantedMs) && !permits.some((other) => other.grantee === grantee && other.until > until));
+  const readers = await Promise.all(endingPermits.map(({ grantee }) => session.state("identity", grantee)));
+  return endingPermits.filter((_, index) => ["institution", "practitioner"].includes(readers[index]?.kind)).map(({ grantee, until }) => ({
+    page: "sharing", href: `#/sharing/allow/${grantee}/TREAT`, tone: "neutral", title: () => t("home.expiring"),
+    detail: () => sentence("home.expiring.detail", { who: name(session, grantee), date: new Date(Number(until) - 1) }),
+  }));
+}
+
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const missingKeys = await keyTasks(context);
   let notices: Notice[] = [];
@@ -87,7 +111,7 @@ export async function loadTasks(context: TaskContext): Promise<TaskList> {
     context.update(list());
   });
   // A member that is slow to answer must not delay an urgent notice. Each task's own page explains a failure.
-  for (const load of [referralTasks, mergeTasks]) {
+  for (const load of [referralTasks, mergeTasks, expiryTasks]) {
     void load(context).catch(() => []).then((tasks) => {
       memberTasks.push(...tasks);
       return tasks.length && context.update(list());

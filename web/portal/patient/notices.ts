@@ -147,7 +147,9 @@ function otherNotice({ kind, subjects, data, timeMs }: LedgerEvent, patient: str
       return subjects[0] === patient ? { key: "speaks", who: data.representative, values: lastDay } : { key: "speaksFor", who: subjects[0], values: lastDay };
     case "sharing.chosen": {
       const choice = data.copied ?? data.own;
-      return subjects[1] ? { key: `choice.${choice?.decision ?? "removed"}`, who: subjects[1], link: SHARING } : null;
+      // The holder only applies a copy, and the notice must not name the provider that recorded it.
+      const key = `choice.${data.copied ? "copied." : ""}${choice?.decision ?? "removed"}`;
+      return subjects[0] === patient && subjects[1] ? { key, who: subjects[1], link: SHARING } : null;
     }
     case "treatment.attested": return { key: "treats", values: lastDay, link: SHARING };
     default: return null;

@@ -42,6 +42,8 @@ interface OpenedChart {
   role_purpose?: string;
   sensitive: string[];
   releasable: string[];
+  /** The documents with which providers have linked accounts. The chart does not show them. */
+  link_records?: string[];
   /** The ingredients that the institution's drug tables list, by record. */
   ingredients?: Record<string, string[]>;
 }
@@ -168,7 +170,7 @@ export class ClinicianSource extends ChartSource {
       signal.throwIfAborted();
       for (const { fullUrl, resource, search } of bundle.entry ?? []) {
         const record = resource && search?.mode === "match" ? recordOf(resource, fullUrl, sensitive) : null;
-        if (record) found.set(record.recordId, { ...record, ingredients: status.ingredients?.[record.recordId] });
+        if (record && !status.link_records?.includes(record.recordId)) found.set(record.recordId, { ...record, ingredients: status.ingredients?.[record.recordId] });
       }
       return bundle;
     };

@@ -15,6 +15,7 @@ import { type Draft, type Kind, KINDS, kindsWithDrafts, type ListedMedicine, loa
 import { checkFile } from "./file-type.ts";
 import { fieldsOf, FILE_BYTES_MAX, summaryOf } from "./forms.ts";
 import { CARD_BYTES_MAX, type HealthCard, readCards } from "./health-card.ts";
+import { loadUnread, type Unread, unreadWarning } from "./readers.ts";
 import { isReport, loadListedMedicines, reportFields, reportSummary } from "./reports.ts";
 import { recordsOf } from "./resources.ts";
 import { about, t } from "./texts.ts";
@@ -30,7 +31,9 @@ class UploadsPage extends Page {
   #cards: HealthCard[] = [];
   #medicines: ListedMedicine[] = [];
   #drafted: Kind[] = [];
-  #isAdded = false;
+  #unread: Unread | null = null;
+  /** The category of the record that was added. */
+  #addedCategory: string | undefined;
   #isSending = false;
   #isSaveQueued = false;
   #saving: Promise<unknown> = Promise.resolve();
@@ -40,13 +43,15 @@ class UploadsPage extends Page {
     this.#drafted = kind ? [] : kindsWithDrafts(this.home, this.patient);
     this.#draft = kind && loadDraft(this.home, this.patient, kind);
     this.#initial = this.#draft?.values ?? {};
+    // The warning must neither delay the form, nor keep a patient who is offline from writing a draft.
+    if (kind) void loadUnread(this.session, this.patient).then((unread) => (this.#unread = unread), () => {}).then(() => this.requestUpdate());
     if (kind === "stopped") this.#medicines = await loadListedMedicines(this.session, this.home, this.patient);
     if (kind === "card") this.#cards = (await readCards(this.#initial.code ?? "")) ?? [];
   }
 
   override view(): unknown {
     const draft = this.#draft;
-    if (this.#isAdded) return this.#confirmation();
+    if (this.#addedCategory) return this.#confirmation(this.#addedCategory);
     if (!draft) return this.#choices();
     const discard = actionButton({ label: t("uploads.discard"), run: () => this.#discard(draft) });
     return html`${backLink("#/uploads", t("uploads.back"))}
@@ -127,6 +132,7 @@ class UploadsPage extends Page {
     return html`${summaryList([...answers, [t("uploads.category.chosen"), isUnanswered && !inheritsCategories ? label(draft.category ?? "") : ""]])}
       ${isReport(draft.kind) ? html`<p>${t(inheritsCategories ? "uploads.stopped.readers" : "uploads.report.readers")}</p>` : nothing}
       ${draft.kind === "card" ? html`<p>${t("uploads.card.unverified")} ${about(this.isOwn, "uploads.card.whose")}</p>` : nothing}
+      ${unreadWarning(this.session, this.#unread, "general")}
       ${isUnanswered ? html`<p class="told">${t("uploads.unanswered")}</p>` : nothing}
       ${form({ fields: isUnanswered || inheritsCategories ? [] : [category], button: t(isUnanswered ? "uploads.retry" : "uploads.add"),
         secondary: this.#isSending ? nothing : [isUnanswered ? nothing : change, discard],
@@ -150,7 +156,7 @@ class UploadsPage extends Page {
       this.requestUpdate();
     }
     await this.#store(draft.kind, undefined);
-    this.#isAdded = true;
+    this.#addedCategory = draft.category || "general";
     await this.#focus(".success-banner");
   }
 
@@ -159,8 +165,9 @@ class UploadsPage extends Page {
     location.hash = "#/uploads";
   }
 
-  #confirmation(): TemplateResult {
+  #confirmation(category: string): TemplateResult {
     return html`${successCallout(t("uploads.added"))}
+      ${unreadWarning(this.session, this.#unread, category, true)}
       <p>${t("uploads.notMonitored")}</p>
       <div class="buttons"><a class="button" href="#/records">${t("uploads.toRecords")}</a>
         <a class="button second" href="#/uploads">${t("uploads.another")}</a></div>`;

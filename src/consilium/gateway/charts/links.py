@@ -20,6 +20,7 @@ from consilium.runtime.transient_errors import is_node_error
 LINK_TYPE: Final = document.HEADER.resource_type
 _UNNAMED_NOTICE: Final = "The same person has a linked account, which this result does not include in full."
 _INDEX_KEY: Final = "account links"
+_PROVIDER_PREFIXES: Final = (b'{"format":"consilium-provider-link"', b'{"format":"consilium-ended-link"')
 
 
 async def active_links(session: Session, chart: OpenChart) -> list[VerifiedLink]:
@@ -35,6 +36,15 @@ async def active_links(session: Session, chart: OpenChart) -> list[VerifiedLink]
         for entry in entries
     ]
     return [link for link in links if link is not None and link.stands]
+
+
+def provider_link_records(chart: OpenChart) -> list[bytes]:
+    """Return the records with which providers have made or ended a link. They are not clinical documents."""
+    return [
+        entry.record
+        for entry in chart
+        if entry.type == LINK_TYPE and entry.original.startswith(_PROVIDER_PREFIXES)
+    ]
 
 
 async def readable_links(gate: Gate, requester: FhirRequester, *charts: OpenChart) -> list[bytes]:

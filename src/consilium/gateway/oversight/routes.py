@@ -14,6 +14,7 @@ from consilium.gateway.oversight import (
     feed,
     monitor,
     proposals,
+    sharing,
     staff,
     votes,
 )
@@ -77,6 +78,7 @@ CONSOLE: Final = Routes(
         Route(
             "GET", "monitor", monitor.read_monitor, "read", "Read the node's history.", query=monitor.Period
         ),
+        Route("GET", "sharing", sharing.read_shares, "read", "Count the patients who were found elsewhere."),
         Route("GET", "votes", votes.list_votes, "read", "List proposals, upgrades and document votes."),
         Route("POST", "votes", votes.cast_vote, "vote", "Cast the institution's vote.", body=votes.Choice),
         Route(

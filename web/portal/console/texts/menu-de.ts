@@ -11,6 +11,11 @@ export default {
   "explorer.title": "Register-Explorer",
   "monitor.nav": "Validatoren",
   "monitor.title": "Validatoren und Replikation",
+  "matches.nav": "Zweifelhafte Treffer",
+  "matches.title": "Zweifelhafte Treffer",
+  "matches.lead": "Eine andere Einrichtung hat eine Person, die einer von unseren ähnelt. Die Angaben können zu einer fremden Person gehören, geben Sie sie also nicht weiter.",
+  "shares.nav": "Datenaustausch",
+  "shares.title": "Austausch mit anderen Einrichtungen",
   "staff.nav": "Personal und Rollen",
   "staff.title": "Personal und Rollen",
 

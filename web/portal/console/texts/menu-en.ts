@@ -11,6 +11,11 @@ export default {
   "explorer.title": "Ledger explorer",
   "monitor.nav": "Validators",
   "monitor.title": "Validators and replication",
+  "matches.nav": "Doubtful matches",
+  "matches.title": "Doubtful matches",
+  "matches.lead": "Another provider has a patient who resembles one of ours. Its details may be a stranger's, so do not pass them on.",
+  "shares.nav": "Sharing",
+  "shares.title": "Sharing with other providers",
   "staff.nav": "Staff and roles",
   "staff.title": "Staff and roles",
 
