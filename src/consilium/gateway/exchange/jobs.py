@@ -13,6 +13,7 @@ from consilium.client.operations.consent import sharing
 from consilium.client.rpc import EventAt
 from consilium.client.session import Session
 from consilium.contracts.access import consent
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.people import choices, credentials, preferences, representation
 from consilium.contracts.records import takeover
 from consilium.database import Database, DatabaseTransaction, care_relationships, following, inbox, people
@@ -36,6 +37,7 @@ _PATIENT_EVENTS: Final = (
     consent.REVOKED,
     representation.APPOINTED,
     takeover.COMPLETED,
+    erasure_types.REQUESTED,  # A patient ends a link in this way.
 )
 """The events after which an account may need another choice or treatment. Their first subject is the patient."""
 
