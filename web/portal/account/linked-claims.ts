@@ -1,4 +1,4 @@
-// Claims the patient's linked accounts after she has enrolled once (applications/recovery/calls.py).
+// Claims the patient's linked accounts after she has enrolled once (applications/recovery/workflows/calls.py).
 //
 // A key belongs to one account, so the wallet derives another wallet for each linked account. The 24 words restore them all.
 

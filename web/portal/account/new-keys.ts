@@ -10,9 +10,7 @@ import { sodium } from "../../client/sodium.js";
 import { Wallet } from "../../client/wallet.js";
 import { toHex } from "../../msgpack.js";
 import { CHEAP, type Home } from "../home.js";
-
-/** The name under which the home stores a new wallet that the ledger may not have yet. */
-export const NEXT_WALLET = "next-wallet";
+import { NEXT_WALLET } from "./offers.ts";
 
 async function nextWallet(home: Home): Promise<Wallet | null> {
   const stored: { file: string; secret: string } | null = home.things(NEXT_WALLET);

@@ -10,9 +10,10 @@ import { sodium } from "../../client/sodium.js";
 import { Wallet } from "../../client/wallet.js";
 import { fromHex, toHex } from "../../msgpack.js";
 import { CHEAP, type Home } from "../home.js";
-import { NEXT_WALLET } from "./new-keys.ts";
 
 const LABEL_CHARS_MAX = 64;
+/** The name under which the home stores a new wallet that the ledger may not have yet. */
+export const NEXT_WALLET = "next-wallet";
 
 /** Reception offers a patient's account: one that the institution manages (`claim`), or one whose keys are lost (`recovery`). */
 export interface AccountOffer {

@@ -14,11 +14,11 @@ APPLICATION = Application(
         Store(
             "linked-claims",
             "Checked identity documents, and claims of linked accounts.",
-            schema="linked_store",
+            schema="database.linked_claims",
         ),
     ),
     privacy="privacy",
-    patient_calls="calls",
+    patient_calls="workflows.calls",
     routes="routes.declaration",
     demo_data="demo.data",
     portal="portal",

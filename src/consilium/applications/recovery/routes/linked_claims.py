@@ -25,9 +25,10 @@ from consilium.appkit import (
     managed_session,
     nature_of,
 )
-from consilium.applications.recovery import client, linked_store as store
+from consilium.applications.recovery import client
+from consilium.applications.recovery.database import linked_claims as store
+from consilium.applications.recovery.database.linked_claims import LinkedClaim
 from consilium.applications.recovery.errors import CLAIM_CHANGED, NO_PATIENT, WRONG_NUMBER
-from consilium.applications.recovery.linked_store import LinkedClaim
 from consilium.applications.recovery.routes import enrolment
 from consilium.applications.recovery.routes.linked_safeguards import is_valid, obstacle_to, read, write
 from consilium.applications.recovery.routes.patients import Id, account_of

@@ -9,8 +9,9 @@ import msgspec
 from msgspec.structs import replace
 
 from consilium.appkit import JobContext, RouteError, deaths, identity_documents
-from consilium.applications.recovery import client, contract, linked_store as store
-from consilium.applications.recovery.linked_store import DeviceKey, IdentityCheck
+from consilium.applications.recovery import client, contract
+from consilium.applications.recovery.database import linked_claims as store
+from consilium.applications.recovery.database.linked_claims import DeviceKey, IdentityCheck
 from consilium.applications.recovery.routes.patients import account_of
 from consilium.client import CertifiedState, Session
 from consilium.contracts.api import identity

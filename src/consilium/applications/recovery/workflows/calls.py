@@ -12,9 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from consilium.appkit import PatientCall, PatientRequest, people
-from consilium.applications.recovery import linked_store as store
+from consilium.applications.recovery.database import linked_claims as store
+from consilium.applications.recovery.database.linked_claims import DeviceKey, IdentityCheck, LinkedClaim
 from consilium.applications.recovery.errors import BAD_PIECE, HAS_OWN_KEY, NOT_LINKED, OTHER_CLAIM
-from consilium.applications.recovery.linked_store import DeviceKey, IdentityCheck, LinkedClaim
 from consilium.contracts.api import compartments_of, identity, representation
 from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused, StateReader

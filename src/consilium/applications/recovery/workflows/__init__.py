@@ -1,0 +1,1 @@
+"""The calls that patients make to one institution."""
