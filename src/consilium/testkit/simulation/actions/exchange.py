@@ -269,7 +269,7 @@ class ChooseDefault(Action, frozen=True):
 class Admit(Action, frozen=True):
     """{hospital}'s feed admits {name} ({marker})."""
 
-    weight = 4
+    weight = 8
     name: str
     hospital: str
     marker: str
@@ -277,7 +277,9 @@ class Admit(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         require(world.state(Exchange).default)
-        return cls(rng.choice((*PEOPLE, "Mirela")), rng.choice(HOSPITALS), new_marker(rng))
+        # Most admissions are Mirela's, so that a short story reaches several accounts of one person.
+        (name,) = rng.choices(list(PEOPLE), (4, 1, 1))
+        return cls(name, rng.choice(HOSPITALS), new_marker(rng))
 
     async def run(self, world: World) -> None:
         exchange, institution = world.state(Exchange), world.institution(self.hospital)
@@ -347,6 +349,8 @@ class ReadChart(_AtHospital, frozen=True):
 class Refuse(_AtHospital, frozen=True):
     """{name} refuses to share, at {hospital}'s desk."""
 
+    weight = 2
+
     async def run(self, world: World) -> None:
         traveller, account = self.find(world)
         if traveller.is_sharing is not False or not traveller.refused_at:
@@ -359,7 +363,7 @@ class Refuse(_AtHospital, frozen=True):
 class Agree(_AtHospital, frozen=True):
     """{name} agrees to share, at {hospital}'s desk."""
 
-    weight = 2
+    weight = 4
 
     async def run(self, world: World) -> None:
         traveller, account = self.find(world)
@@ -386,7 +390,7 @@ class Agree(_AtHospital, frozen=True):
 class EraseAccount(_AtHospital, frozen=True):
     """{hospital} erases {name}'s account at her request."""
 
-    weight = 0.5
+    weight = 0.7
     is_interruptible = False
 
     async def run(self, world: World) -> None:
@@ -408,7 +412,7 @@ class EraseAccount(_AtHospital, frozen=True):
 class UndoLink(Action, frozen=True):
     """{hospital} undoes the link between its account for {name} and the one at {other}."""
 
-    weight = 0.7
+    weight = 2
     name: str
     hospital: str
     other: str
