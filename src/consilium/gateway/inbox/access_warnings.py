@@ -1,7 +1,7 @@
 """Warn those who follow a patient's chart before their access to other providers' records ends.
 
 For example, Ada permits her family doctor's practice for 30 days. He then has a waiting item, which opens five days
-before the end unless she extends the permit. If she withdraws it, the item says at once that his notices have ended.
+before the end unless she extends the permit. If she withdraws it, the item opens immediately.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ class ReferralTreatments:
     async def update(self, referral: Referral) -> bool:
         """Bring the institution's treatment up to date, and return whether her choice covers the referral.
 
-        After a reply, the treatment runs out by itself, which leaves time for late results. If the witness cannot be
+        After a reply, the treatment is left to expire, which leaves time for late results. If the witness cannot be
         reached, the referral's next look tries again. Raises Refused `rpc.*`.
         """
         progress, own_id = referral.progress, self._institution.identity
