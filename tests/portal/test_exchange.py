@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -32,13 +33,14 @@ from tests.portal.at_work import lock, log_in
 from tests.portal.demo import reopen
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
+from tests.portal.ward_fixtures import sign
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
 NORTH, HARBOUR, EAST = 0, 1, 2
 NAMES = ("North", "Harbour", "East")
 STAFF = (
-    {"Rosa": ["recovery.receptionist"], "Lee": ["clinician", "console.operator"]},
+    {"Rosa": ["recovery.receptionist"], "Lee": ["clinician", "console.operator"], "Kim": ["clinician"]},
     {"Vera": ["console.reviewer"]},
 )
 AUTHORITIES = ("2.999.7.1", "2.999.7.2")
@@ -52,6 +54,7 @@ class Region:
 
     cluster: LocalCluster
     feed_ports: list[int]
+    staff_wallets: dict[str, Wallet]
 
     async def admit(
         self, hospital: int, record_number: str, person: str, *segments: str, ssn: str = ""
@@ -77,17 +80,17 @@ class Region:
 async def region(reserved_port: Callable[[], int]) -> AsyncIterator[Region]:
     """East has no gateway. With fewer members, an account has no second custodian to witness its holder's treatment."""
     async with LocalCluster(nodes=3, names=NAMES, sharing="opt-in") as cluster, AsyncExitStack() as stack:
-        ports = [reserved_port() for _ in STAFF]
+        ports, wallets = [reserved_port() for _ in STAFF], {}
         for index, node in enumerate(cluster.nodes[: len(STAFF)]):
             for name, roles in STAFF[index].items():
-                wallet = Wallet.create(name, "practitioner")
+                wallet = wallets[name] = Wallet.create(name, "practitioner")
                 await sdk.records.enrol(cluster.session(index), "practitioner", wallet)
                 options = [word for role in roles for word in ("--role", role)]
                 options += ["--node", str(node.path), "--name", name, "--yes"]
                 await gateway_command("staff", "add", name, wallet.identity.hex(), *options)
             settings = {"recovery": {"record_number_system": f"urn:oid:{AUTHORITIES[index]}"}}
             await stack.enter_async_context(gateway_of(cluster, index, settings, mllp_port=str(ports[index])))
-        yield Region(cluster, ports)
+        yield Region(cluster, ports, wallets)
 
 
 async def eventually(visitor: Visitor, look_again: Callable[[], Awaitable[Any]], wanted: Locator) -> None:
@@ -284,5 +287,95 @@ async def test_reception_a_doctor_a_reviewer_and_a_patient_use_the_exchange(
 
     await log_in(visitor, cluster, HARBOUR, "Vera")
     await eventually(visitor, lambda: reopen(visitor, "matches"), page.get_by_text("were linked before"))
+    await lock(visitor)
+    await phone.page.goto("about:blank")
+
+
+async def import_ruth_at_harbour(cluster: LocalCluster, folder: Path) -> None:
+    patient = {
+        "resourceType": "Patient",
+        "id": "ruth",
+        "identifier": [{"system": "http://hl7.org/fhir/sid/us-ssn", "value": NATIONAL_NUMBER}],
+        "name": [{"family": "Abernathy", "given": ["Ruth"]}],
+        "gender": "female",
+        "birthDate": "1944-03-17",
+        "contact": [
+            {"name": {"text": "Ion Abernathy"}, "telecom": [{"system": "phone", "value": "555 0101"}]}
+        ],
+    }
+    allergy = {
+        "resourceType": "AllergyIntolerance",
+        "id": "penicillin",
+        "patient": {"reference": "Patient/ruth"},
+        "clinicalStatus": {
+            "coding": [
+                {
+                    "system": "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical",
+                    "code": "active",
+                }
+            ]
+        },
+        "code": {"text": "Penicillin"},
+    }
+    bundle = {
+        "resourceType": "Bundle",
+        "type": "collection",
+        "entry": [{"resource": one} for one in (patient, allergy)],
+    }
+    file, node = folder / "ruth.json", cluster.nodes[HARBOUR].path
+    await asyncio.to_thread(file.write_text, json.dumps(bundle))
+    words = ["records", "import", file, "--node", node, "--patients", node / "patients"]
+    result = await asyncio.to_thread(CliRunner().invoke, app, list(map(str, words)))
+    assert result.exit_code == 0, result.output
+
+
+async def test_an_emergency_doctor_opens_both_accounts_from_an_identity_card(
+    region: Region, visitor: Visitor, tmp_path: Path
+) -> None:
+    cluster, page, ruth = region.cluster, visitor.page, "Abernathy^Ruth||19440317|F"
+    await import_ruth_at_harbour(cluster, tmp_path)
+    await region.admit(NORTH, "N2", ruth, "AL1|1|DA|^Latex|SV|Hives", ssn=NATIONAL_NUMBER)
+    lee, kim = (region.staff_wallets[name] for name in ("Lee", "Kim"))
+    for doctor in (lee, kim):
+        issuer = cluster.session(EAST)
+        await sdk.credentials.issue(
+            issuer, doctor.identity, "licence", issuer.clock_ms + DAY_MS, holder=doctor
+        )
+
+    await log_in(visitor, cluster, NORTH, "Lee")
+    await visitor.turn_to("patients")
+    await page.get_by_role("link", name="Emergency: find a patient at all providers").click()
+    card = {
+        "Given names": "Ruth",
+        "Family name": "Abernathy",
+        "Date of birth": "1944-03-17",
+        "National number": NATIONAL_NUMBER,
+    }
+
+    async def search() -> None:
+        for label, value in card.items():
+            await page.get_by_label(label).fill(value)
+        await page.get_by_role("button", name="Search all providers").click()
+        await expect(page.get_by_label("Given names")).to_have_value("", timeout=WAIT_S * 1_000)
+
+    person = page.get_by_role("link", name=re.compile("Ruth Abernathy.*2 accounts", re.DOTALL))
+    await eventually(visitor, search, person)
+    await visitor.look("emergency-search")
+    await person.click()
+    await page.get_by_role("heading", name="Ruth Abernathy").wait_for()
+    await page.get_by_role("button", name="A life is in danger").click()
+    code = await page.locator(".passcode").inner_text()
+    await sign(page, lee, tmp_path)
+
+    phone = await visitor.somebody_else()
+    await phone.page.goto(f"{page.url.partition('#')[0]}#/sign/{code}")
+    await phone.page.get_by_text("also opens this patient's account at one other provider").wait_for()
+    await sign(phone.page, kim, tmp_path)
+    await page.wait_for_url(re.compile("#/chart/"))
+    for allergy in ("Penicillin", "Latex"):
+        await page.get_by_text(allergy).first.wait_for()
+    await page.get_by_text("Next of kin and other contacts").click()
+    await page.get_by_text(re.compile("Ion Abernathy.*555")).first.wait_for()
+    await visitor.look("emergency-chart")
     await lock(visitor)
     await phone.page.goto("about:blank")

@@ -313,6 +313,8 @@ async def undoing_a_link_separates_the_charts_and_warns_the_reader(region):
     await region.wait()
     assert (await region.allergies(NORTH, anna), region.states(NORTH, anna)) == ([], ["doubtful", "rejected"])
     assert not await region.is_treated(anna, by=NORTH, at=SOUTH)
+    found = await region.search_in_emergency(NORTH, patient=accounts[1].hex())
+    assert accounts[0].hex() not in found["person"]["accounts"]
     for hospital in (NORTH, SOUTH):
         assert "link-undone" in json.dumps(await region.member(hospital).command("review", "list"))
 
@@ -387,11 +389,12 @@ async def a_confidential_patients_refusal_spreads_without_naming_her_hospital(re
         None,
         [],
     )
+    region.transact(NORTH, lambda transaction: transaction.execute(schema.ANNOUNCED_TERMS.delete()))
+    await region.send(NORTH, tilda, visit="V2")
     await sdk.erasure.request(region.own_session(SOUTH, tilda), "consent-withdrawn")
     await region.wait(20)
-    region.transact(NORTH, lambda transaction: transaction.execute(schema.ANNOUNCED_TERMS.delete()))
-    await region.admit(tilda, North="")
     assert await region.decisions(tilda, [NORTH, EAST]) == ["refused"] * 2
+    assert (await region.choose(NORTH, tilda, "agreed")).state == "recorded", "the refusal was only imported"
 
 
 async def a_hospital_that_is_still_indexing_is_asked_again(region):

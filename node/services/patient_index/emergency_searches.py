@@ -7,6 +7,9 @@ It changes nothing except her log. A Part 2 programme answers *none*, because it
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
 
 from consilium.client.discovery import queries
 from consilium.client.discovery.messages import EmergencySearch
@@ -16,14 +19,16 @@ from consilium.contracts.people.attestation import institution_of
 from consilium.contracts.people.preferences import preferences_of
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database import DatabaseTransaction, people
-from consilium.database.exchange import registrations, schema
+from consilium.database.exchange import matches, registrations, schema
 from consilium.database.exchange.registrations import Registration
 from consilium.formats.person_matching import discovery
-from consilium.formats.person_matching.discovery import Demographics, Grade
+from consilium.formats.person_matching.discovery import Demographics, Grade, NationalNumber
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.services.patient_index import directory
 from consilium.node.services.patient_index.api import LookupLogEntry
+
+NUMBER_END_CHARS: Final = 4
 
 
 def require_clinician(state: StateReader, request: EmergencySearch, member: bytes, now_ms: int) -> None:
@@ -64,10 +69,18 @@ def answer(
         directory.add_match(transaction, account, digest, entry)
     if schema.setting(transaction, schema.PART_2):
         return queries.encrypt_answer(None, NO_MATCH)
+    if any(_was_mistaken(transaction, account) for account in accounts):
+        grade = "doubtful"
     candidates = [_candidate(transaction, state, patients[account], grade) for account in accounts]
     # A refusal is reported only for a certain match, in which case it must close her other accounts too.
     candidates = [candidate for candidate in candidates if candidate.accounts or grade == "certain"]
     return queries.encrypt_answer(key, EmergencyAnswer(grade if candidates else "none", candidates))
+
+
+def _was_mistaken(transaction: DatabaseTransaction, account: bytes) -> bool:
+    """Return whether a patient was wrongly linked, which proves that her details also fit another person."""
+    accounts = people.person_in(transaction, account).merged
+    return any(match.was_undone for merged in accounts for match in matches.of_account(transaction, merged))
 
 
 def _candidate(
@@ -76,8 +89,17 @@ def _candidate(
     person, demographics = people.person_in(transaction, patient.account, state), patient.demographics
     if any(preferences_of(state, account).emergency_deny for account in person.accounts):
         return Candidate([], Demographics())
-    if grade != "certain":
-        demographics = Demographics(demographics.names[:1], demographics.birth_date, demographics.sex)
+    # The asker needs the end of a number only to see whether two providers know different people.
+    number_ends = tuple(
+        NationalNumber(one.scheme, one.text[-NUMBER_END_CHARS:]) for one in demographics.numbers
+    )
+    demographics = replace(
+        demographics,
+        names=demographics.names[:1],
+        addresses=(),
+        telephones=(),
+        numbers=number_ends if grade == "certain" else (),
+    )
     accounts = [account for account in person.merged or [patient.account] if _exists(state, account)]
     return Candidate(accounts[:CANDIDATE_ACCOUNTS_MAX], demographics)
 

@@ -130,7 +130,12 @@ class Searcher:
         if stored is not None and stored.state == "linked":
             return stored
         if stored is not None:
-            return replace(stored, demographics=query.demographics, own_demographics=patient.demographics)
+            return replace(
+                stored,
+                demographics=query.demographics,
+                own_demographics=patient.demographics,
+                is_private=query.is_private,
+            )
         return Match(
             patient.account,
             query.account,
@@ -139,6 +144,7 @@ class Searcher:
             self.now_ms,
             query.demographics,
             patient.demographics,
+            is_private=query.is_private,
         )
 
     def _needs_review(self, query: Query, match: Match) -> bool:

@@ -13,7 +13,7 @@ import { t } from "./texts.ts";
 
 class DevicePage extends Page {
   static override properties = { step: { state: true } };
-  declare step: "pairing" | "added" | "removed" | undefined;
+  declare step: "pairing" | "added" | "removed" | "partlyRemoved" | undefined;
 
   async #exchange(channel: Channel): Promise<void> {
     await channel.send(await deviceOffer(this.home));
@@ -23,8 +23,10 @@ class DevicePage extends Page {
 
   async #removeLostDevice(): Promise<void> {
     const shows = html`<ul>${["keys", "devices", "sharing"].map((effect) => html`<li>${t(`device.remove.${effect}`)}</li>`)}</ul>`;
-    if (!(await sign({ title: t("device.remove"), button: t("device.remove.yes"), danger: true, shows, act: () => replaceKeys(this.session, this.home) }))) return;
-    this.step = "removed";
+    let isComplete = false;
+    const act = async (): Promise<void> => void (isComplete = await replaceKeys(this.session, this.home));
+    if (!(await sign({ title: t("device.remove"), button: t("device.remove.yes"), danger: true, shows, act }))) return;
+    this.step = isComplete ? "removed" : "partlyRemoved";
     document.dispatchEvent(new Event(GRANTS_CHANGED));
   }
 
@@ -33,7 +35,8 @@ class DevicePage extends Page {
       return pairingHost("device", { session: this.session, route: "join", instruction: t("device.scan"), numberHint: t("device.numberHint"),
         waiting: t("device.waiting"), exchange: (channel) => this.#exchange(channel) });
     }
-    return html`${successCallout(this.step && t(`device.${this.step}`))}
+    return html`${this.step === "partlyRemoved" ? html`<p class="inset-text" role="alert">${t("device.removed")} ${t("device.linkedRemain")}</p>`
+        : successCallout(this.step && t(`device.${this.step}`))}
       <p>${t("device.why")}</p>
       <p>${t("device.warning")}</p>
       <div class="buttons"><button @click=${() => (this.step = "pairing")}>${t("device.add")}</button></div>

@@ -2,18 +2,22 @@
 //
 // A key belongs to one account, so the wallet derives another wallet for each linked account. The 24 words restore them all.
 
-import { fromBase64 } from "../../client/base64.js";
+import { fromBase64, toBase64 } from "../../client/base64.js";
 import { deliverShares } from "../../client/enrolment.js";
 import { removeDevice } from "../../client/lost-keys.ts";
 import { PatientChannel } from "../../client/patient-calls.ts";
 import { isAway } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
-import type { Wallet } from "../../client/wallet.js";
-import type { Home } from "../home.js";
+import { sodium } from "../../client/sodium.js";
+import { Wallet } from "../../client/wallet.js";
+import { toHex } from "../../msgpack.js";
+import { CHEAP, type Home } from "../home.js";
 import { claimWith } from "./offers.ts";
 
 /** The name under which the home stores the secrets of the linked accounts' compartments, by signing key. */
 const SECRETS = "linked-account-secrets";
+/** The name under which the home keeps replaced wallets, by signing key, until no linked account has their keys. */
+const FORMER_WALLETS = "former-wallets";
 /** A relay carries 10 KiB, and the identity check needs some of the rest. */
 const PIECE_BYTES = 8 * 1024;
 /** The errors of an account whose keys nobody can replace any more. */
@@ -69,6 +73,7 @@ async function listAccounts(session: Session): Promise<LinkedAccount[]> {
 /** Claims each linked account that has no claim yet, and returns the progress of all of them. */
 export function claimLinkedAccounts(session: Session, home: Home): Promise<AccountProgress[]> {
   return navigator.locks.request(`linked accounts ${session.identity}`, async () => {
+    await replaceLinkedKeys(session, home);
     const accounts: AccountProgress[] = [];
     for (const linked of await listAccounts(session)) {
       const wallet = walletFor(session.wallet, home, linked.account);
@@ -112,21 +117,47 @@ async function identityCheck(session: Session, own: string): Promise<unknown> {
 export const withdrawClaim = (session: Session, { account, institution }: LinkedAccount): Promise<unknown> =>
   channelTo(session, institution).call("withdraw_claim", { account });
 
-/** Moves the accounts that the session's wallet holds to the wallets of `fresh`, because a lost device can derive the old ones. */
-export async function replaceLinkedKeys(session: Session, home: Home, fresh: Wallet): Promise<void> {
+/** Keeps the session's wallet, because only it can derive the keys that its linked accounts have now. */
+export async function keepFormerWallet({ wallet }: Session, home: Home): Promise<void> {
+  const secret = toHex(sodium.randombytes_buf(32));
+  const file = toBase64(await wallet.sealed(secret, CHEAP));
+  await home.keepThings(FORMER_WALLETS, (stored) => ({ ...stored, [wallet.signingKey]: { file, secret } }));
+}
+
+/**
+ * Moves the linked accounts from the former wallets to the session's, because a lost device can derive the old keys.
+ * Returns false if an account may still have other keys. Whatever an outage has prevented is tried again at each login.
+ */
+export async function replaceLinkedKeys(session: Session, home: Home): Promise<boolean> {
+  const stored: Record<string, { file: string; secret: string }> = home.things(FORMER_WALLETS) ?? {};
+  const formerKeys = Object.keys(stored).filter((key) => key !== session.wallet.signingKey);
+  if (!formerKeys.length) return true;
+  const formerWallets = await Promise.all(formerKeys.map((key) => Wallet.opened(fromBase64(stored[key].file), stored[key].secret)));
   // An account stays hers after its link has ended, so the device adds those that it remembers.
   const remembered = Object.values<{ account: string }>(home.things(SECRETS) ?? {});
-  // The first account's new keys must not wait for a hospital that is down or has left.
-  const listed = await listAccounts(session).catch(() => []);
-  for (const account of new Set([...remembered, ...listed].map((linked) => linked.account))) {
-    const oldWallet = walletFor(session.wallet, home, account);
-    if (!(await holdsAccount(session, oldWallet))) continue;
-    try {
-      const wallet = await removeDevice(session.as(oldWallet), walletFor(fresh, home, account), (saved) => saveSecrets(home, saved));
-      // If a custodian is unreachable, opening the account delivers its shares.
-      await deliverShares(session.as(wallet)).catch(() => {});
-    } catch (error) {
-      if (!CLOSED_ACCOUNT.test((error as { code?: string }).code ?? "")) throw error;
-    }
+  const listed = await listAccounts(session).catch(() => null);
+  const outcomes = [];
+  for (const account of new Set([...remembered, ...(listed ?? [])].map((linked) => linked.account))) {
+    outcomes.push(await replaceKeysOf(session, home, account, formerWallets).catch((error) => (CLOSED_ACCOUNT.test(error.code ?? "") ? "safe" : "failed")));
   }
+  const isFinished = listed !== null && !outcomes.includes("failed");
+  if (isFinished) await home.keepThings(FORMER_WALLETS, (kept) => Object.fromEntries(Object.entries(kept ?? {}).filter(([key]) => !formerKeys.includes(key))));
+  return isFinished && !outcomes.includes("foreign");
+}
+
+/** Returns `foreign` if one of her wallets has held the account, and somebody else has replaced its keys. */
+async function replaceKeysOf(session: Session, home: Home, account: string, formerWallets: Wallet[]): Promise<"safe" | "foreign"> {
+  const newWallet = walletFor(session.wallet, home, account);
+  if (await holdsAccount(session, newWallet)) return "safe";
+  let wasHers = false;
+  for (const oldWallet of formerWallets.map((wallet) => walletFor(wallet, home, account))) {
+    const key = await session.as(oldWallet).state("key", oldWallet.signingKey);
+    wasHers ||= Boolean(key);
+    if (key?.revoked_ms !== null) continue;
+    const wallet = await removeDevice(session.as(oldWallet), newWallet, (saved) => saveSecrets(home, saved));
+    // If a custodian is unreachable, opening the account delivers its shares.
+    await deliverShares(session.as(wallet)).catch(() => {});
+    return "safe";
+  }
+  return wasHers ? "foreign" : "safe";
 }

@@ -17,8 +17,14 @@ async function nextWallet(home: Home): Promise<Wallet | null> {
   return stored && Wallet.opened(fromBase64(stored.file), stored.secret);
 }
 
-/** Replaces the patient's keys, and continues the session with the new ones. */
-export function replaceKeys(session: Session, home: Home): Promise<void> {
+/** Replaces the patient's keys, and continues the session with the new ones. Returns false if a linked account may still have other keys. */
+export async function replaceKeys(session: Session, home: Home): Promise<boolean> {
+  await replaceOwnKeys(session, home);
+  const { replaceLinkedKeys } = await import("./linked-claims.ts");
+  return navigator.locks.request(`linked accounts ${session.identity}`, () => replaceLinkedKeys(session, home)).catch(() => false);
+}
+
+function replaceOwnKeys(session: Session, home: Home): Promise<void> {
   return navigator.locks.request(`new keys ${session.identity}`, async () => {
     await home.note({}); // This loads what another tab has stored.
     if (await resumeReplacement(session, home)) return;
@@ -29,9 +35,7 @@ export function replaceKeys(session: Session, home: Home): Promise<void> {
       await home.keepThings(NEXT_WALLET, () => ({ file, secret }));
     };
     try {
-      // The linked accounts go first, because only the old wallet can derive their old keys.
-      await save(fresh);
-      await (await import("./linked-claims.ts")).replaceLinkedKeys(session, home, fresh);
+      await (await import("./linked-claims.ts")).keepFormerWallet(session, home);
       await adopt(session, home, await removeDevice(session, fresh, save));
     } catch (error) {
       // The ledger may have accepted the keys although its answer was lost.

@@ -3,7 +3,7 @@
 import { html, nothing } from "lit";
 import { openUntil, PURPOSE } from "../../client/emergency.js";
 import { contactLines, type ContactSource } from "../emergency/contacts.ts";
-import { accountsFound } from "../emergency/search.ts";
+import { accountsFound, omissions, resultFor } from "../emergency/search.ts";
 import { moment, t } from "../parts/language.js";
 import type { ClinicianSource } from "../records/index.ts";
 import { SourceElement } from "../records/source-element.ts";
@@ -43,6 +43,7 @@ class EmergencyBanner extends SourceElement<ClinicianSource> {
     const resources = [...this.source.records.map(({ resource }) => resource as ContactSource), ...(when ? this.otherPatients ?? [] : [])];
     const contacts = contactLines(resources, Date.now());
     return html`<p class="chart-notice strong" role="status">${text}</p>
+      ${omissions(this.source.shift, resultFor(this.source.shift, patient))}
       ${contacts.length ? html`<details class="chart-notice"><summary>${t("glass.contacts")}</summary>
         <ul>${contacts.map((line) => html`<li><bdi>${line}</bdi></li>`)}</ul></details>` : nothing}`;
   }

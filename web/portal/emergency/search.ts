@@ -33,21 +33,25 @@ function choose(shift: Shift, id: string, result: EmergencyResult): void {
   choicesByLogin.set(shift, (choicesByLogin.get(shift) ?? new Map()).set(id, result));
 }
 
-/** Returns the accounts that this login has last found for a patient, beginning with `id`. */
-export const accountsFound = (shift: Shift, id: string): string[] =>
-  [...new Set([id, ...(choicesByLogin.get(shift)?.get(id)?.person?.accounts ?? [])])];
+/** Returns what this login has last found for an account. */
+export const resultFor = (shift: Shift, id: string): EmergencyResult | undefined => choicesByLogin.get(shift)?.get(id);
 
-/** Returns the result from which the clinician has chosen an account, or else searches with its registration. A failure never stops an emergency. */
+/** Returns the accounts of that result, beginning with `id`. */
+export const accountsFound = (shift: Shift, id: string): string[] => [...new Set([id, ...(resultFor(shift, id)?.person?.accounts ?? [])])];
+
+/** Searches with an account's registration, and adds that to what a card has found. A failure never stops an emergency. */
 export async function searchFor(shift: Shift, id: string): Promise<EmergencyResult> {
-  const earlier = choicesByLogin.get(shift)?.get(id);
-  if (earlier && (earlier.isDoubtful || !earlier.not_searched.length || !remembered(shift, id)?.numbers.length)) return earlier;
+  const earlier = resultFor(shift, id);
+  let result = earlier ?? { person: null, doubtful: [], is_refused: false, not_searched: [], hasFailed: true };
   try {
-    const result = await search(shift, { patient: id });
-    if (!result.is_refused) choose(shift, id, result);
-    return result;
+    const found = await search(shift, { patient: id });
+    // Without a name, the account is another provider's, and this search had no details to ask with.
+    if (!earlier || found.is_refused || found.person?.name) result = { ...found, isDoubtful: earlier?.isDoubtful };
   } catch {
-    return earlier ?? { person: null, doubtful: [], is_refused: false, not_searched: [], hasFailed: true };
+    // The result says that the search has failed, unless a card's search has succeeded.
   }
+  choose(shift, id, result);
+  return result;
 }
 
 function personLink(shift: Shift, person: FoundPerson, result: EmergencyResult, id = person.accounts[0]): TemplateResult {
@@ -62,10 +66,11 @@ function personLink(shift: Shift, person: FoundPerson, result: EmergencyResult, 
 }
 
 /** Renders what a result leaves out: the doubtful matches, which open separately, and the providers that were not searched. */
-export function omissions(shift: Shift, result: EmergencyResult): TemplateResult {
+export function omissions(shift: Shift, result: EmergencyResult | undefined): TemplateResult {
+  if (!result) return html``;
   const { doubtful, not_searched: providers } = result;
   return html`${result.isDoubtful ? html`<p class="chart-notice strong">${t("glass.isDoubtful")}</p>` : nothing}
-    ${doubtful.length ? html`<h3>${t("glass.doubtful")}</h3><p>${t("glass.doubtful.text")}</p>
+    ${doubtful.length ? html`<h2>${t("glass.doubtful")}</h2><p>${t("glass.doubtful.text")}</p>
       <ul class="people">${doubtful.map((person) => personLink(shift, person, result))}</ul>` : nothing}
     ${result.hasFailed ? html`<p class="chart-notice">${t("glass.searchFailed")}</p>` : nothing}
     ${providers.length ? html`<p class="chart-notice">${t("glass.notSearched", { names: providers.join(", ") })}</p>` : nothing}`;
@@ -102,7 +107,7 @@ class EmergencySearch extends Part {
     if (result.is_refused) return html`<p class="told">${t("glass.refused")}</p>`;
     const hasExpected = [person, ...result.doubtful].some((one) => one?.accounts.includes(expected));
     return html`${expected && !hasExpected ? html`<p class="chart-notice strong">${t("glass.otherName")}</p>` : nothing}
-      ${person ? html`<h3>${t("glass.found")}</h3><ul class="people">${personLink(shift, person, result, person.accounts.includes(expected) ? expected : undefined)}</ul>`
+      ${person ? html`<h2>${t("glass.found")}</h2><ul class="people">${personLink(shift, person, result, person.accounts.includes(expected) ? expected : undefined)}</ul>`
         : html`<p>${t("glass.notFound")}</p>`}
       ${omissions(shift, result)}<p class="soft">${t("glass.neverSearched")}</p>`;
   }

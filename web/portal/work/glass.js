@@ -5,7 +5,7 @@ import { PURPOSE, REASONS, declared, drafted, openUntil } from "../../client/eme
 import { Refused, isAway } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
 import { Staffroom } from "../../client/staffroom.js";
-import { accountsFound, omissions, searchFor } from "../emergency/search.ts";
+import { accountsFound, omissions, resultFor, searchFor } from "../emergency/search.ts";
 import { handIn, secondOf } from "../emergency/waiting.js";
 import "../emergency/words.js";
 import { moment, t } from "../parts/language.js";
@@ -115,8 +115,8 @@ class Glass extends Page {
   view() {
     const card = html`<cs-emergency-search .shift=${this.shift} .expected=${this.#patient} @chosen=${() => this.#patient && this.reload()}></cs-emergency-search>`;
     if (!this.#patient) return card;
-    const needsCard = !this.code && !this.isRefused && !this.untilMs;
-    return html`${banner(this.whose)}${this.#step()}${needsCard ? html`<details ?open=${!this.whose.name}><summary>${t("glass.card.use")}</summary>${card}</details>` : nothing}`;
+    const needsCard = !this.code && !this.isRefused;
+    return html`${banner(this.whose)}${this.#step()}${needsCard ? html`<details ?open=${!this.whose.name && !this.untilMs}><summary>${t("glass.card.use")}</summary>${card}</details>` : nothing}`;
   }
 
   #step() {
@@ -128,7 +128,8 @@ class Glass extends Page {
     }
     if (this.untilMs) {
       return html`<p class="told">${t("glass.open", { when: moment(this.untilMs) })}</p>
-        <div class="buttons"><a class="button" href="#/chart/${this.#patient}/${PURPOSE}">${t("note.chart")}</a></div>`;
+        <div class="buttons"><a class="button" href="#/chart/${this.#patient}/${PURPOSE}">${t("note.chart")}</a></div>
+        ${omissions(this.shift, resultFor(this.shift, this.#patient))}`;
     }
     return this.code ? this.#signing() : this.#reasons();
   }

@@ -27,23 +27,15 @@ def own_choice(state: StateReader, account: bytes) -> Choice | None:
 
 
 def prevailing(recorded_choices: Iterable[Choice | None]) -> Choice | None:
-    """Return the newest of a person's choices, unless it is an agreement that cannot lift an earlier refusal.
-
-    An older refusal from another system does not override an agreement that she has given in person since.
-    """
+    """Return the newest of a person's choices, unless it is an agreement that cannot lift an earlier refusal."""
     winner, permits_ended_ms = None, 0
     for choice in sorted(
         filter(None, recorded_choices), key=lambda one: (one.chosen_ms, one.decision == REFUSED)
     ):
         permits_ended_ms = max(permits_ended_ms, choice.permits_ended_ms)
-        if winner is None or winner.decision == AGREED or _may_lift(choice, winner):
+        if winner is None or winner.decision == AGREED or choices.may_lift(choice, winner):
             winner = choice
     return winner and replace(winner, permits_ended_ms=permits_ended_ms)
-
-
-def _may_lift(agreement: Choice, refusal: Choice) -> bool:
-    is_single_import = refusal.method == "import" and refusal.witness is None
-    return choices.may_lift(agreement, refusal) or (is_single_import and agreement.method != "import")
 
 
 def wanted_copy(

@@ -67,7 +67,7 @@ class Candidate(msgspec.Struct, frozen=True):
 
 
 class EmergencyAnswer(msgspec.Struct, frozen=True):
-    """The holder's grade for an emergency search. A doubtful candidate has only a name, a birth date and a sex."""
+    """The holder's grade for an emergency search. It has no address, telephone or whole number."""
 
     grade: Grade
     candidates: Annotated[list[Candidate], msgspec.Meta(max_length=REVIEW_CANDIDATES_MAX)] = []

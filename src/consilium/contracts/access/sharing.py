@@ -134,7 +134,8 @@ def _repeated_refusal(new: Choice, earlier: Choice) -> Choice:
     if earlier.recorded_by is None:
         return msgspec.structs.replace(new, method=earlier.method, recorded_by=None, witness=new.recorded_by)
     other_recorder = earlier.witness if earlier.recorded_by == new.recorded_by else earlier.recorded_by
-    return msgspec.structs.replace(new, witness=other_recorder or new.witness)
+    method = "desk" if earlier.method == "desk" else new.method
+    return msgspec.structs.replace(new, method=method, witness=other_recorder or new.witness)
 
 
 def _method_of(body: Choose, context: OperationContext) -> choices.Method:

@@ -137,8 +137,12 @@ def may_lift(agreement: Choice, refusal: Choice) -> bool:
     """Return whether an agreement may replace a refusal: by her key, by the refusal's recorder or by two providers.
 
     A guardian's key lifts any refusal but the patient's own. No single provider lifts a refusal that two have recorded.
+    Any desk lifts a refusal that one provider has only imported, because her newer signature outranks it.
     """
     if agreement.recorded_by is None:
-        return agreement.method == "key" or refusal.method != "key"
-    is_sole_recorder = agreement.recorded_by == refusal.recorded_by and refusal.witness is None
-    return is_sole_recorder or agreement.witness is not None
+        return agreement.method == "key" or (agreement.method == "guardian" and refusal.method != "key")
+    is_liftable = agreement.recorded_by == refusal.recorded_by or (agreement.method, refusal.method) == (
+        "desk",
+        "import",
+    )
+    return (is_liftable and refusal.witness is None) or agreement.witness is not None

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 import sqlalchemy as sa
+from msgspec.structs import replace
 
 from consilium.client.discovery.messages import Announce, Locator
 from consilium.database.connection import DatabaseTransaction
@@ -46,8 +47,21 @@ def store(transaction: DatabaseTransaction, member: bytes, request: Announce, no
             [{"term": term, "announcement": key, "received_ms": now_ms} for term in sorted(terms)],
         )
     locator_ids = [locator.id for locator in (*request.locators, *(earlier.locators if earlier else ()))]
+    still_named = {
+        one.account
+        for one in registrations.with_locators(transaction, [locator.id for locator in request.locators])
+    }
     for registration in registrations.with_locators(transaction, locator_ids):
         work.request(transaction, registration.account)
+        if request.query and registration.account not in still_named:
+            # A correction has given the refusal to another person. The member's other refusals are read again.
+            registrations.change(
+                transaction,
+                registration.account,
+                lambda stored: replace(
+                    stored, refusers=tuple(one for one in stored.refusers if one.member != member)
+                ),
+            )
 
 
 def with_locators(

@@ -37,7 +37,7 @@ class Match(msgspec.Struct, frozen=True):
         record: The id of our half of the link, and `end` the id of the record that would end it.
         link: The complete document of a linked pair, or of an ended link that may yet prove to be wrong.
         is_refusal: Whether the other account has announced a refusal, which applies unless the pair is rejected.
-        is_private: Whether a copy of that refusal must not name the other provider.
+        is_private: Whether a copy of the other account's choice must not name the other provider.
         needs_review: Whether only a reviewer may link the pair.
         reviewer: The name of the person who has confirmed or rejected the pair.
         must_tell: Whether the other provider still needs the link, or news of the review.

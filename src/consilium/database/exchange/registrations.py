@@ -66,6 +66,7 @@ class Refuser(msgspec.Struct, frozen=True):
     """The account at another provider whose announced refusal is certainly this patient's."""
 
     account: bytes
+    member: bytes
     is_private: bool
 
 
@@ -81,7 +82,8 @@ class Announcement(msgspec.Struct, frozen=True):
 class Ending(msgspec.Struct, frozen=True):
     """A link that has ended here, and whose consequences the gateway has yet to carry out.
 
-    `is_wrong` means that the accounts are two people's. `is_told` means that the other provider knows.
+    `is_wrong` means that the accounts are two people's. `is_told` means that the other provider knows, and
+    `is_applied` that nothing else remains to be done.
     """
 
     link: bytes
@@ -89,6 +91,7 @@ class Ending(msgspec.Struct, frozen=True):
     time_ms: int
     is_wrong: bool
     is_told: bool = False
+    is_applied: bool = False
 
 
 class Registration(msgspec.Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -19,7 +19,6 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.people import choices
 from consilium.contracts.people.choices import AGREED, REFUSED, Choice
-from consilium.contracts.records.tombstones import patient_erased
 from consilium.database import DatabaseTransaction
 from consilium.database.exchange import announcements, forms, matches, registrations
 from consilium.database.exchange.matches import Match
@@ -61,19 +60,23 @@ class Standing(NamedTuple):
 async def apply_choices(turn: Turn, tags: Sequence[bytes]) -> Standing:
     """Copy the choice that prevails among the person's accounts and the announced refusals."""
     account, own_id = turn.account, turn.session.identity
-    refusing_matches, agreeing_members = await _announced(turn, tags)
+    refusing_matches, heard_accounts, agreeing_members = await _announced(turn, tags)
     other_accounts = (await turn.people.of(account)).accounts[1:]
-    refusers, former_sources = await _sources(turn, refusing_matches)
+    stored_matches = await turn.read(matches.of_account, account)
+    private_accounts = {match.other for match in stored_matches if match.is_private}
+    refusers, former_sources = _sources(turn.registration, stored_matches, refusing_matches, heard_accounts)
 
     def copies(state: StateReader) -> tuple[Choice | None, Choice | None]:
-        other_choices = [permissions.own_choice(state, other) for other in other_accounts]
-        other_choices += [_announced_refusal(state, match) for match in refusing_matches]
+        other_choices = [
+            _without_recorder(choice) if other in private_accounts else choice
+            for other in other_accounts
+            if (choice := permissions.own_choice(state, other)) is not None
+        ]
+        other_choices += filter(None, (_announced_refusal(state, match) for match in refusing_matches))
         entry = choices.choices_of(state, account)
         has_refusal = any(one is not None and one.decision == REFUSED for one in (entry.own, *other_choices))
         other_choices += _lasting_choices(state, former_sources, has_refusal=has_refusal)
-        return entry.copied, permissions.wanted_copy(
-            entry, [*filter(None, other_choices)], own_id, turn.now_ms
-        )
+        return entry.copied, permissions.wanted_copy(entry, other_choices, own_id, turn.now_ms)
 
     if refusers != turn.registration.refusers:
         await turn.change(lambda stored: replace(stored, refusers=refusers))
@@ -101,36 +104,38 @@ async def apply_choices(turn: Turn, tags: Sequence[bytes]) -> Standing:
 
 
 class _FormerSource(NamedTuple):
-    """An account whose choice was copied, and that neither a link nor an announcement connects any more."""
+    """An account whose choice was copied, and whose link or announcement may have ended since."""
 
     account: bytes
     is_private: bool
-    is_under_review: bool
 
 
-async def _sources(
-    turn: Turn, refusing_matches: Sequence[Match]
+def _sources(
+    registration: Registration,
+    stored_matches: Sequence[Match],
+    refusing_matches: Sequence[Match],
+    heard_accounts: Collection[bytes],
 ) -> tuple[tuple[Refuser, ...], list[_FormerSource]]:
     """Return the accounts whose refusals have certainly been hers, and the former sources of her choices."""
-    stored_matches = await turn.read(matches.of_account, turn.account)
-    refusers = {one.account: one for one in turn.registration.refusers}
+    announcing_accounts = {match.other for match in refusing_matches}
+    # An account that now announces other details has been corrected, and is not hers.
+    refusers = {
+        one.account: one
+        for one in registration.refusers
+        if one.account in announcing_accounts or one.account not in heard_accounts
+    }
     refusers |= {
-        match.other: Refuser(match.other, match.is_private)
+        match.other: Refuser(match.other, match.member, match.is_private)
         for match in refusing_matches
         if match.state == "certain"
     }
     for match in stored_matches:
         if match.state == "rejected":
             refusers.pop(match.other, None)
-    announcing_accounts = {match.other for match in refusing_matches}
     return tuple(refusers.values()), [
+        *(_FormerSource(one.account, one.is_private) for one in refusers.values()),
         *(
-            _FormerSource(one.account, one.is_private, is_under_review=False)
-            for one in refusers.values()
-            if one.account not in announcing_accounts
-        ),
-        *(
-            _FormerSource(match.other, match.is_private, is_under_review=True)
+            _FormerSource(match.other, match.is_private)
             for match in stored_matches
             if match.state == "doubtful" and match.link
         ),
@@ -142,7 +147,7 @@ def _lasting_choices(
 ) -> list[Choice]:
     """Return the choices of former sources that still apply.
 
-    A refusal outlasts the erasure of its account, and a link's review. After she has lifted it, her agreement keeps
+    A refusal outlasts its announcement, its account and a link's review. After she has lifted it, her agreement keeps
     the permits ended, but lifts no other refusal.
     """
     lasting = []
@@ -152,15 +157,16 @@ def _lasting_choices(
         if choice.decision == AGREED:
             applies = bool(choice.permits_ended_ms) and not has_refusal
         else:
-            is_own = choice == permissions.own_choice(state, source.account)
-            applies = is_own and (source.is_under_review or patient_erased(state, source.account))
+            applies = choice == permissions.own_choice(state, source.account)
         if applies:
             lasting.append(_without_recorder(choice) if source.is_private else choice)
     return lasting
 
 
 def _without_recorder(choice: Choice) -> Choice:
-    return replace(choice, recorded_by=None, witness=None)
+    """Return a choice that names no provider, and that is no easier to lift than the original."""
+    method = "desk" if choice.method == "import" and choice.witness else choice.method
+    return replace(choice, method=method, recorded_by=None, witness=None)
 
 
 def _announced_refusal(state: StateReader, match: Match) -> Choice | None:
@@ -174,8 +180,8 @@ def _announced_refusal(state: StateReader, match: Match) -> Choice | None:
     return replace(own, permits_ended_ms=0) if match.state == "doubtful" and not match.link else own
 
 
-async def _announced(turn: Turn, tags: Sequence[bytes]) -> tuple[list[Match], frozenset[bytes]]:
-    """Return the pairs whose other account has announced a refusal, and the providers that have an agreement."""
+async def _announced(turn: Turn, tags: Sequence[bytes]) -> tuple[list[Match], set[bytes], frozenset[bytes]]:
+    """Return the pairs with an announced refusal, every readable refusal's account, and the agreeing providers."""
     own_id, registration = turn.session.identity, turn.registration
     received = await turn.read(announcements.with_locators, [queries.locator_id(own_id, tag) for tag in tags])
     refusals = [
@@ -188,8 +194,10 @@ async def _announced(turn: Turn, tags: Sequence[bytes]) -> tuple[list[Match], fr
     refusing_matches = []
     if refusals or any(match.is_refusal for match in stored_matches):
         refusing_matches = await turn.write(_grade_refusals, registration, refusals, turn.now_ms)
-    return refusing_matches, frozenset(
-        announcement.member for announcement in received if not announcement.query
+    return (
+        refusing_matches,
+        {bytes(query.account) for _, query in refusals},
+        frozenset(announcement.member for announcement in received if not announcement.query),
     )
 
 
@@ -227,7 +235,7 @@ def _grade_refusals(
                 matches.delete(transaction, match)
                 refusing_matches.append(replace(match, state="certain"))
                 continue
-        match = replace(match, is_refusal=True, is_private=query.is_private)
+        match = replace(match, is_refusal=True, is_private=match.is_private or query.is_private)
         matches.save(transaction, match)
         refusing_matches.append(match)
     for match in stored_matches.values():

@@ -22,7 +22,7 @@ from consilium.client.session import Session
 from consilium.contracts.network import rules
 from consilium.contracts.people import choices
 from consilium.contracts.people.choices import AGREED, ChangeSharing, Choice, Choices, Decision
-from consilium.database.exchange import forms
+from consilium.database.exchange import forms, schema
 from consilium.database.exchange.forms import Form
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
@@ -117,6 +117,8 @@ class DeskRoutes:
                 "institution": name_of(own_id),
                 "provider_names": {provider.hex(): name_of(provider) for provider in providers},
                 "providers": self._status.providers(searches, facts.rule),
+                "still_refusing": await self._still_refusing(facts, searches),
+                "is_refusal_local": await self._database.query(self._is_part2),
                 "answers_left": await self._database.query(self._answers.attempts_left, account),
                 "sensitive_categories": list(CATEGORIES) if can_permit else [],
             }
@@ -198,6 +200,18 @@ class DeskRoutes:
         institution = self._institution
         read = partial(_read_facts, account, institution.identity, await institution.tip_ms())
         return await CertifiedState(institution.rpc).judge(read)
+
+    async def _still_refusing(self, facts: _LedgerFacts, searches: Searches) -> list[str]:
+        """Return the linked providers at which a refusal stands, although she has agreed here."""
+        links = [match for match in searches.matches if match.state == "linked" and not facts.has_refused]
+        refusing_members = await CertifiedState(self._institution.rpc).judge(
+            lambda state: {link.member for link in links if choices.has_refused(state, link.other)}
+        )
+        return sorted(map(self._status.name_of, refusing_members))
+
+    def _is_part2(self) -> bool:
+        with self._database.read() as transaction:
+            return bool(schema.setting(transaction, schema.PART_2))
 
     def _forms(self, account: bytes) -> Sequence[Form]:
         with self._database.read() as transaction:

@@ -43,10 +43,13 @@ class EmergencyCharts:
 
         await self._database.run(add)
 
+    async def group_of(self, clinician: bytes, account: bytes) -> list[bytes]:
+        """Return the accounts that the clinician's earlier search has found together with this one."""
+        return await self._database.query(self._groups.find, (clinician + account).hex()) or []
+
     async def other_accounts(self, clinician: bytes, account: bytes) -> list[bytes]:
         """Return the other accounts of an account's group for which the clinician has an active emergency."""
-        group = await self._database.query(self._groups.find, (clinician + account).hex()) or ()
-        now_ms = self._institution.clock_ms
+        group, now_ms = await self.group_of(clinician, account), self._institution.clock_ms
 
         def declared(state: StateReader) -> list[bytes]:
             return [

@@ -119,9 +119,7 @@ class EmergencyRoutes:
         hidden_accounts = await gate.hidden_patients(requester, [*certain_accounts, *doubtful_accounts])
         request_facts.report_access(source=NAME_LOOKUP, hidden=hidden_accounts)
         certain = found.certain if hidden_accounts.isdisjoint(certain_accounts) else []
-        accounts = [
-            *dict.fromkeys([*known_accounts, *(one for candidate in certain for one in candidate.accounts)])
-        ]
+        accounts = await self._person_accounts(requester, known_accounts, certain)
         is_refused = found.is_refused or await CertifiedState(self._institution.rpc).judge(
             lambda state: any(preferences_of(state, account).emergency_deny for account in accounts)
         )
@@ -153,17 +151,33 @@ class EmergencyRoutes:
             }
         )
 
+    async def _person_accounts(
+        self, requester: FhirRequester, known_accounts: Sequence[bytes], certain: Sequence[Candidate]
+    ) -> list[bytes]:
+        """Add the linked accounts, and those of an earlier search, which an outage must not take out of the chart."""
+        gate, clinician = self._access.gate, requester.session.identity
+        found_accounts = [
+            *known_accounts,
+            *(account for candidate in certain for account in candidate.accounts),
+        ]
+        accounts, other_people = dict.fromkeys(found_accounts), set[bytes]()
+        for account in found_accounts:
+            if not await gate.hidden_patients(requester, [account]):
+                accounts |= dict.fromkeys(await gate.readable(requester, await gate.person(account)))
+            accounts |= dict.fromkeys(await self.charts.group_of(clinician, account))
+            stored_matches = (await self._status.searches(account)).matches
+            other_people |= {match.other for match in stored_matches if match.state == "rejected"}
+        return [account for account in accounts if account not in other_people or account in known_accounts]
+
     async def _registration(
         self, requester: FhirRequester, account: bytes
     ) -> tuple[list[bytes], Demographics]:
-        """Return the accounts that the institution knows for a patient, and her registered details."""
-        gate = self._access.gate
-        if await gate.hidden_patients(requester, [account]):
+        """Return an account with the details that the institution has registered for its patient."""
+        if await self._access.gate.hidden_patients(requester, [account]):
             return [account], Demographics()
         registrations = (await self._status.searches(account)).registrations
-        return (
-            [account, *await gate.readable(requester, await gate.person(account))],
-            discovery.combined([registration.demographics for registration in reversed(registrations)]),
+        return [account], discovery.combined(
+            [registration.demographics for registration in reversed(registrations)]
         )
 
     async def _ask(

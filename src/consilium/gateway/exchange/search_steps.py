@@ -29,7 +29,7 @@ from consilium.ledger.errors import Refused
 
 REPEAT_MS_MIN: Final = 60_000
 REPEAT_FOR_MS: Final = 90 * DAY_MS
-"""How long a provider that is still indexing is asked again. Each wait is half as long as the time so far."""
+"""How long a provider that is still indexing is asked again. Each wait is three times the time so far, up to a day."""
 
 
 async def current_tags(turn: Turn, key: TagKey) -> tuple[bytes, ...]:
@@ -111,7 +111,7 @@ def _is_due(turn: Turn, member: bytes) -> bool:
     age_ms = result.time_ms - registration.round_ms
     if not result.is_provisional or age_ms > REPEAT_FOR_MS:
         return False
-    if turn.now_ms < (due_ms := result.time_ms + max(REPEAT_MS_MIN, age_ms // 2)):
+    if turn.now_ms < (due_ms := result.time_ms + min(max(REPEAT_MS_MIN, 3 * age_ms), DAY_MS)):
         turn.return_at(due_ms)
     return due_ms <= turn.now_ms
 

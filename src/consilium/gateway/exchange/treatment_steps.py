@@ -115,7 +115,7 @@ async def _update(
         own_ids = [key for key in relationships if _is_automatic(turn.database, key)]
         if own_ids and link and until_ms > now_ms and not has_died:
             await turn.write(warn_followers, turn)
-        if own_ids:
+        if own_ids and not ended_ms:
             await _forget_treatment(turn, account)
         await _end(turn, own_ids)
         return

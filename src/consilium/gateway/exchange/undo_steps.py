@@ -57,17 +57,23 @@ async def _finish(turn: Turn, ending: Ending, journal: IntakeJournal) -> None:
             turn.members.call(ending.member, messages.EndLink(other, account, ending.is_wrong))
         )
         is_told = len(turn.errors) == error_count
-    if half is not None and await turn.session.state(RECORDS, half.record) is not None:
+    if (
+        not ending.is_applied
+        and half is not None
+        and await turn.session.state(RECORDS, half.record) is not None
+    ):
         await record(turn, half.end, END_NOTE)
         await treatment_steps.end_between(turn, account, ending.member)
         await treatment_steps.end_between(turn, other, turn.session.identity)
         await _tell_readers(turn, ending, link)
         if ending.is_wrong:
             await _return_decisions(turn, ending, link, journal)
-    if is_told:
-        await turn.change(
-            lambda stored: replace(stored, endings=tuple(one for one in stored.endings if one != ending))
+    remaining = () if is_told else (replace(ending, is_applied=True),)
+    await turn.change(
+        lambda stored: replace(
+            stored, endings=(*(one for one in stored.endings if one != ending), *remaining)
         )
+    )
 
 
 async def _tell_readers(turn: Turn, ending: Ending, link: Link) -> None:

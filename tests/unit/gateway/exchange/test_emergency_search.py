@@ -12,7 +12,7 @@ from consilium.ledger.errors import Refused
 
 
 def candidate(number, account_byte):
-    numbers = (NationalNumber("us-ssn", number),)
+    numbers = (NationalNumber("us-ssn", number[-4:]),)
     demographics = Demographics((PersonName("Ruth", "Abernathy"),), "1944-03-17", numbers=numbers)
     return Candidate([bytes([account_byte]) * 16], demographics)
 

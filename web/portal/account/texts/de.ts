@@ -98,6 +98,7 @@ export default {
   "device.remove.devices": "Alle anderen Geräte funktionieren erst wieder, wenn Sie sie neu hinzufügen. Push- und E-Mail-Benachrichtigungen werden ausgeschaltet.",
   "device.remove.sharing": "Ihre Freigaben, Links und Vertretungen ruhen, bis Sie sie einzeln bestätigen. Sperren gelten weiter.",
   "device.remove.yes": "Meine Schlüssel ersetzen",
+  "device.linkedRemain": "Das verlorene Gerät kann vielleicht noch Ihre Konten bei anderen Krankenhäusern öffnen. Dieses Gerät versucht es bei jeder Anmeldung erneut. Prüfen Sie diese Konten, und sagen Sie es dem Krankenhaus, wenn Sie eines nicht öffnen können.",
   "device.removed": "Nur dieses Gerät kann Ihre Daten jetzt öffnen. Fügen Sie Ihre anderen Geräte neu hinzu und schreiben Sie Ihre neuen 24 Wörter auf.",
   "device.added": "Ihr neues Gerät kann Ihre Daten jetzt öffnen.",
 

@@ -98,6 +98,7 @@ export default {
   "device.remove.devices": "All your other devices stop working until you add them again, and push and email notifications are turned off.",
   "device.remove.sharing": "Your permissions, links and representatives are paused until you confirm each. Blocks stay in force.",
   "device.remove.yes": "Replace my keys",
+  "device.linkedRemain": "The lost device may still open your accounts at other hospitals. This device tries again at each login. Check those accounts, and tell a hospital if you cannot open its account.",
   "device.removed": "Only this device can open your records now. Add your other devices again, and write down your new 24 words.",
   "device.added": "Your new device can now open your records.",
 

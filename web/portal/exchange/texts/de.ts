@@ -20,7 +20,7 @@ export default {
   "choice.means.opt-in.theirs": "In diesem Netz teilen Einrichtungen Daten erst nach einer Zustimmung. Bis dahin brauchen sie eine Freigabe oder einen Notfall.",
   "choice.means.opt-out": "In diesem Netz können die Einrichtungen, die Sie behandeln, Ihre allgemeinen Daten finden und lesen, solange Sie nicht ablehnen. Sensible Daten brauchen Ihre Freigabe.",
   "choice.means.opt-out.theirs": "In diesem Netz können behandelnde Einrichtungen die allgemeinen Daten finden und lesen, solange keine Ablehnung vorliegt. Sensible Daten brauchen eine Freigabe.",
-  "choice.means.agreed": "Die Einrichtungen, die Sie behandeln, können Ihre allgemeinen Daten bis zu Ihrem Widerruf finden und lesen. Sensible Daten brauchen Ihre Freigabe, und Ihre Sperren gelten weiter.",
+  "choice.means.agreed": "Die Einrichtungen, die Sie behandeln, können Ihre allgemeinen Daten bis zu Ihrem Widerruf finden und lesen. Sensible Daten brauchen Ihre Freigabe, und Ihre Sperren gelten weiter. Wenn Sie in einem anderen Ihrer Konten abgelehnt haben, prüfen Sie auch dieses.",
   "choice.means.agreed.theirs": "Behandelnde Einrichtungen können die allgemeinen Daten bis zum Widerruf finden und lesen. Sensible Daten brauchen eine Freigabe, und Sperren gelten weiter.",
   "choice.means.refused": "Einrichtungen können die Daten der anderen über Sie nur mit Ihrer Freigabe lesen. Jede liest weiter ihre eigenen, und der Notfallzugriff ändert sich nicht.",
   "choice.means.refused.theirs": "Einrichtungen können die Daten der anderen über diese Person nur mit einer Freigabe lesen. Jede liest weiter ihre eigenen, und der Notfallzugriff ändert sich nicht.",

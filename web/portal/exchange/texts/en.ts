@@ -20,7 +20,7 @@ export default {
   "choice.means.opt-in.theirs": "In this network, providers share records only after an agreement. Until then, they need a permission or an emergency.",
   "choice.means.opt-out": "In this network, the providers who treat you can find and read your general records unless you refuse. Sensitive records need your permission.",
   "choice.means.opt-out.theirs": "In this network, the providers who treat this person can find and read the general records unless there is a refusal. Sensitive records need a permission.",
-  "choice.means.agreed": "The providers who treat you can find and read your general records, until you withdraw. Sensitive records need your permission, and your blocks still apply.",
+  "choice.means.agreed": "The providers who treat you can find and read your general records, until you withdraw. Sensitive records need your permission, and your blocks still apply. If you have refused in another of your accounts, check that account too.",
   "choice.means.agreed.theirs": "The providers who treat this person can find and read the general records, until the agreement is withdrawn. Sensitive records need a permission, and blocks still apply.",
   "choice.means.refused": "Providers cannot read each other's records about you without your permission. Each can still read its own, and emergency access does not change.",
   "choice.means.refused.theirs": "Providers cannot read each other's records about this person without a permission. Each can still read its own, and emergency access does not change.",

@@ -77,6 +77,7 @@ class LinkedClaim(msgspec.Struct, frozen=True):
         was_stopped: Whether an earlier claim of the account was stopped, so that a reviewer must decide.
         ready_ms: When the waiting period ends.
         reason: Why the claim was stopped.
+        replaced_keys: The keys of the earlier claims, whose proposals may still be on the ledger.
     """
 
     device: DeviceKey
@@ -87,11 +88,19 @@ class LinkedClaim(msgspec.Struct, frozen=True):
     was_stopped: bool = False
     ready_ms: int | None = None
     reason: str = ""
+    replaced_keys: tuple[bytes, ...] = ()
 
     def ended(self, stage: Literal["expired", "stopped"], reason: str = "") -> LinkedClaim:
         """Return the claim without the document and the key shares, which nobody needs any more."""
         was_stopped = self.was_stopped or stage == "stopped"
-        return LinkedClaim(self.device, stage, self.requested_ms, was_stopped=was_stopped, reason=reason)
+        return LinkedClaim(
+            self.device,
+            stage,
+            self.requested_ms,
+            was_stopped=was_stopped,
+            reason=reason,
+            replaced_keys=self.replaced_keys,
+        )
 
 
 def put_check(transaction: DatabaseTransaction, check: IdentityCheck) -> None:

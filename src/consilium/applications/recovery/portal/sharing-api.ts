@@ -43,6 +43,10 @@ export interface SharingDesk {
   institution: string;
   provider_names: Record<string, string>;
   providers: Provider[];
+  /** The linked providers at which a refusal stands, although she has agreed here. */
+  still_refusing: string[];
+  /** Whether a refusal reaches only the linked providers, because this institution is a Part 2 programme. */
+  is_refusal_local: boolean;
   answers_left: number;
   /** It is empty if the patient has her own keys, because only she can then sign a permit. */
   sensitive_categories: string[];

@@ -71,7 +71,7 @@ class SharingDeskElement extends Part {
   }
 
   get #isSearching(): boolean {
-    return this.#isSharing && Boolean(this.desk?.providers.some((provider) => provider.state === "not-searched" || provider.is_outdated));
+    return this.#isSharing && Boolean(this.desk?.still_refusing.length || this.desk?.providers.some((provider) => provider.state === "not-searched" || provider.is_outdated));
   }
 
   async #send(request: ChoiceRequest): Promise<void> {
@@ -89,6 +89,8 @@ class SharingDeskElement extends Part {
     const failure = html`<cs-refusal .error=${this.error} .retry=${() => this.#watch()}></cs-refusal>`;
     if (!desk) return this.error ? failure : html`<p class="busy">${t("shell.loading")}</p>`;
     return html`${failure}${this.#outcome(desk)}<p role="status">${this.#status(desk)}</p>
+      ${desk.still_refusing.length ? html`<p class="inset-text">${t("exchange.stillRefusing", { names: desk.still_refusing.join(", ") })}</p>` : nothing}
+      ${desk.is_refusal_local ? html`<p class="inset-text">${t("exchange.refusalLocal")}</p>` : nothing}
       <div class="sharing-desk">${desk.default ? this.#providers(desk) : nothing}
         <section class="card"><header><h3>${t("exchange.choice")}</h3>
           <button type="button" class="link" @click=${() => this.#print("form")}>${t("exchange.print.form")}</button></header>${this.#choiceForm(desk)}</section></div>

@@ -106,7 +106,7 @@ async def may_hand_over(context: JobContext, account: bytes, key: bytes) -> bool
     """Return whether an approved key may have the account. Only a linked claim can have been stopped meanwhile."""
     claim = await read(context, lambda transaction: store.claim_of(transaction, account))
     if claim is None or claim.device.key != key:
-        return True
+        return claim is None or key not in claim.replaced_keys
     # The approval can arrive before the claim is stored as proposed.
     is_due = claim.ready_ms is not None and claim.ready_ms <= await context.session.tip_ms()
     return is_due and not await obstacle_to(context, claim.device)

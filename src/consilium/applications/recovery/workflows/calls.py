@@ -20,6 +20,8 @@ from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused, StateReader
 
 CLAIM_BYTES_MAX: Final = 192 * 1024
+REPLACED_KEYS_MAX: Final = 16
+"""After so many claims with other keys have ended, the patient must enrol at this hospital's reception."""
 
 
 class AccountName(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -107,7 +109,14 @@ def upload_claim(transaction: DatabaseTransaction, request: PatientRequest) -> C
             return _status_of(claim)
     if piece.offset == 0:
         was_stopped = claim is not None and claim.was_stopped
-        claim = LinkedClaim(device, "uploading", request.time_ms, was_stopped=was_stopped)
+        replaced_keys = () if claim is None else claim.replaced_keys
+        if claim is not None and claim.stage in ("expired", "stopped"):
+            replaced_keys = (*dict.fromkeys((*replaced_keys, claim.device.key)),)
+        if len(replaced_keys) > REPLACED_KEYS_MAX:
+            raise OTHER_CLAIM()
+        claim = LinkedClaim(
+            device, "uploading", request.time_ms, was_stopped=was_stopped, replaced_keys=replaced_keys
+        )
     end = piece.offset + len(request.data)
     if claim is None or (claim.device, claim.stage) != (device, "uploading"):
         raise BAD_PIECE("the claim's first piece is missing")

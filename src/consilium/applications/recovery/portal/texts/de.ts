@@ -69,6 +69,8 @@ export default {
   "exchange.print.form": "Formular drucken",
   "exchange.print.receipt": "Beleg drucken",
   "exchange.signature": "Datum und Unterschrift",
+  "exchange.stillRefusing": "Bei {names} gilt noch eine Ablehnung. Wenn dieser Hinweis bleibt, muss die Person auch dort zustimmen.",
+  "exchange.refusalLocal": "Eine Ablehnung hier erreicht nur die verknüpften Einrichtungen, damit keine andere von diesem Programm erfährt. Um überall abzulehnen, muss die Person es auch einer anderen Einrichtung sagen.",
   "exchange.now.unasked": "Die Person wurde noch nicht gefragt.",
   "exchange.now.agreed": "Die Person hat zugestimmt.",
   "exchange.now.refused": "Die Person hat abgelehnt.",

@@ -69,6 +69,8 @@ export default {
   "exchange.print.form": "Print the form",
   "exchange.print.receipt": "Print the receipt",
   "exchange.signature": "Date and signature",
+  "exchange.stillRefusing": "A refusal still applies at {names}. If this notice stays, the patient must agree there too.",
+  "exchange.refusalLocal": "A refusal here reaches only the linked providers, so that no other learns of this programme. To refuse everywhere, the patient must also tell another provider.",
   "exchange.now.unasked": "The patient has not been asked.",
   "exchange.now.agreed": "The patient has agreed.",
   "exchange.now.refused": "The patient has refused.",
