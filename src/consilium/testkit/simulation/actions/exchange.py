@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from itertools import combinations, permutations
+from itertools import permutations
 from random import Random
 from typing import Final, Self
 
@@ -54,6 +54,10 @@ CARE_MS: Final = 20 * DAY_MS
 SETTLE_PAUSES_S: Final = (4, 5, 10, 20, 40, 70, 70, 70)
 """The waits for the exchange, which repeats a failed step within a minute."""
 SETTLE_CHANCE: Final = 0.3
+EARLY_ACCOUNTS: Final = 4
+ADMISSION_CHANCE: Final = 0.6
+"""The chance of an admission at each step, until there are `EARLY_ACCOUNTS`, so that a short story has links."""
+UNDO_CHANCE: Final = 0.12
 
 
 @dataclass
@@ -145,7 +149,12 @@ def _may_read(world: World, traveller: Traveller, reader: str, holder: str) -> A
 async def _read_chart(world: World, name: str, hospital: str) -> set[str]:
     """Read a person's allergies, check that none is forbidden, and return the hospitals that they come from."""
     exchange, account = world.state(Exchange), require(_find_account(world, name, hospital))
-    reply = await world.http(_employee(hospital)).get(f"/fhir/AllergyIntolerance?patient={account.hex()}")
+    doctor, path = world.http(_employee(hospital)), f"/fhir/AllergyIntolerance?patient={account.hex()}"
+    if (
+        "gateway.ended" in (reply := await doctor.get(path)).text
+    ):  # A repeated search does not renew the access.
+        (await doctor.get(f"/fhir/Patient/{account.hex()}")).accepted()
+        reply = await doctor.get(path)
     markers, holders = markers_in(reply.accepted().body), set()
     for owner, traveller in exchange.travellers.items():
         for holder, registration in traveller.registrations.items():
@@ -269,10 +278,14 @@ class ChooseDefault(Action, frozen=True):
 class Admit(Action, frozen=True):
     """{hospital}'s feed admits {name} ({marker})."""
 
-    weight = 8
+    weight = 4
     name: str
     hospital: str
     marker: str
+
+    @classmethod
+    def is_due(cls, world: World, rng: Random) -> bool:
+        return len(_registered(world)) < EARLY_ACCOUNTS and rng.random() < ADMISSION_CHANCE
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
@@ -418,12 +431,21 @@ class UndoLink(Action, frozen=True):
     other: str
 
     @classmethod
+    def is_due(cls, world: World, rng: Random) -> bool:
+        return bool(cls._likely_links(world)) and rng.random() < UNDO_CHANCE
+
+    @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        pairs = [
-            (first, second) for first, second in combinations(_registered(world), 2) if first[0] == second[0]
+        return cls(*pick(rng, cls._likely_links(world)))
+
+    @staticmethod
+    def _likely_links(world: World) -> list[tuple[str, str, str]]:
+        travellers = world.state(Exchange).travellers
+        return [
+            (name, hospital, other)
+            for (name, hospital), (other_name, other) in permutations(_registered(world), 2)
+            if name == other_name and travellers[name].is_sharing and not travellers[name].undone
         ]
-        (name, hospital), (_, other) = rng.sample(pick(rng, pairs), 2)
-        return cls(name, hospital, other)
 
     async def run(self, world: World) -> None:
         require({(self.name, self.hospital), (self.name, self.other)} <= {*_registered(world)})
