@@ -77,7 +77,7 @@ class LinkRequests:
         is_allowed = choices.holder_of(state, account) == self.member or (
             self._is_shared(account, request.link) if request.link else self._is_referred(account)
         )
-        if not is_allowed or self.wallet.identity not in witnesses_of(state, account):
+        if not is_allowed or self.wallet.identity not in witnesses_of(state, account, self.member):
             raise Refused("discovery.not_witnessed", account.hex())
         return attest(self.chain_id, self.member, "treatment.attest", request.treatment, self.wallet)
 

@@ -3,7 +3,8 @@
 import { html, nothing } from "lit";
 import { openUntil, PURPOSE } from "../../client/emergency.js";
 import { contactLines, type ContactSource } from "../emergency/contacts.ts";
-import { accountsFound, omissions, resultFor } from "../emergency/search.ts";
+import { accountsFound, resultFor } from "../emergency/results.ts";
+import { omissions } from "../emergency/search.ts";
 import { moment, t } from "../parts/language.js";
 import type { ClinicianSource } from "../records/index.ts";
 import { SourceElement } from "../records/source-element.ts";

@@ -6,23 +6,10 @@ import { recordedDay, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import type { Shift } from "../shift/shift.js";
 import { remember, remembered } from "../work/chart-source.js";
+import { type EmergencyResult, type FoundPerson, keepResult, resultFor } from "./results.ts";
 import "./words.js";
 
-interface FoundPerson { accounts: string[]; name: string; born: string; sex: string }
-
-export interface EmergencyResult {
-  person: FoundPerson | null;
-  doubtful: FoundPerson[];
-  is_refused: boolean;
-  not_searched: string[];
-  /** Whether the search itself has failed. */
-  hasFailed?: boolean;
-  /** Whether `person` is a doubtful match that the clinician has chosen. */
-  isDoubtful?: boolean;
-}
-
 const SEXES = ["female", "male", "other"];
-const choicesByLogin = new WeakMap<Shift, Map<string, EmergencyResult>>();
 
 const search = (shift: Shift, body: object): Promise<EmergencyResult> =>
   shift.fhir.post(`${shift.fhir.base.replace(/fhir$/, "staff")}/emergency/_search`, body);
@@ -30,14 +17,8 @@ const search = (shift: Shift, body: object): Promise<EmergencyResult> =>
 function choose(shift: Shift, id: string, result: EmergencyResult): void {
   const { name = "", born = "", sex = "" } = result.person ?? {};
   if (name && !remembered(shift, id)?.name) remember(shift, [{ id, name, born, sex, numbers: [] }]);
-  choicesByLogin.set(shift, (choicesByLogin.get(shift) ?? new Map()).set(id, result));
+  keepResult(shift, id, result);
 }
-
-/** Returns what this login has last found for an account. */
-export const resultFor = (shift: Shift, id: string): EmergencyResult | undefined => choicesByLogin.get(shift)?.get(id);
-
-/** Returns the accounts of that result, beginning with `id`. */
-export const accountsFound = (shift: Shift, id: string): string[] => [...new Set([id, ...(resultFor(shift, id)?.person?.accounts ?? [])])];
 
 /** Searches with an account's registration, and adds that to what a card has found. A failure never stops an emergency. */
 export async function searchFor(shift: Shift, id: string): Promise<EmergencyResult> {

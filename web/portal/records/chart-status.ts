@@ -1,6 +1,7 @@
 // <cs-chart-status .source> stands above a chart. It says what the chart lacks and why, and what the reader can do about it.
 
 import { html, nothing } from "lit";
+import { resultFor } from "../emergency/results.ts";
 import { has, listed, t } from "../parts/language.js";
 import { progressBar } from "../parts/progress.ts";
 import "../parts/refusal.js";
@@ -67,8 +68,9 @@ class ChartStatus extends SourceElement {
       <div role="status">${released > 0 ? html`<p class="chart-notice">${t("release.count", { count: released })}</p>` : nothing}</div>`;
   }
 
-  #exchange({ exchange }: ClinicianSource) {
-    if (!exchange) return nothing;
+  #exchange({ exchange, shift, patient, purpose }: ClinicianSource) {
+    // After an emergency search, the emergency banner says what that search has left out.
+    if (!exchange || (purpose === "BTG" && resultFor(shift, patient))) return nothing;
     const sentences = [
       exchange.doubtful.length > 0 && t("source.doubtful", { names: listed(exchange.doubtful) }),
       exchange.is_unasked && t("source.unasked"),

@@ -5,7 +5,8 @@ import { PURPOSE, REASONS, declared, drafted, openUntil } from "../../client/eme
 import { Refused, isAway } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
 import { Staffroom } from "../../client/staffroom.js";
-import { accountsFound, omissions, resultFor, searchFor } from "../emergency/search.ts";
+import { accountsFound, resultFor } from "../emergency/results.ts";
+import { omissions, searchFor } from "../emergency/search.ts";
 import { handIn, secondOf } from "../emergency/waiting.js";
 import "../emergency/words.js";
 import { moment, t } from "../parts/language.js";
@@ -43,7 +44,7 @@ class Glass extends Page {
     this.busy = false;
     /** @type {any} */
     this.problem = null;
-    /** @type {import("../emergency/search.ts").EmergencyResult | null} */
+    /** @type {import("../emergency/results.ts").EmergencyResult | null} */
     this.found = null;
     /** Her other accounts for which the ledger has not accepted the emergency. @type {string[]} */
     this.unopened = [];

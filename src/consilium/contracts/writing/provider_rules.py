@@ -20,8 +20,11 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 
-def witnesses_of(state: StateReader, patient: bytes) -> list[bytes]:
-    """Return the institutions that may witness a treatment: the account's holder, and then its custodians."""
+def witnesses_of(state: StateReader, patient: bytes, attester: bytes) -> list[bytes]:
+    """Return the institutions that may witness a treatment: the account's holder, and then its custodians.
+
+    If the holder attests and is the only custodian, as in a network of two, any other provider may witness.
+    """
     holder, chart = choices.holder_of(state, patient), records.PATIENTS.get(state, patient)
     witnesses = [] if holder is None else [holder]
     for compartment_id in chart.compartments if chart else ():
@@ -30,6 +33,8 @@ def witnesses_of(state: StateReader, patient: bytes) -> list[bytes]:
             epoch = records.EPOCHS.get(state, compartment_id, records.epoch_bytes(compartment.epoch))
             witnesses += epoch.custodians if epoch else ()
             break
+    if {*witnesses} == {attester} and (rule := choices.RULE.get(state)) is not None:
+        witnesses += rule.providers
     return list(dict.fromkeys(witnesses))
 
 
@@ -45,7 +50,7 @@ def _attest(body: treatment.AttestTreatment, context: OperationContext) -> None:
         raise Refused("sharing.not_a_provider", context.sender.hex())
     if witness is None or witness.identity == body.patient:
         return
-    if institution_of(state, witness.identity) not in witnesses_of(state, body.patient):
+    if institution_of(state, witness.identity) not in witnesses_of(state, body.patient, context.sender):
         raise Refused("treatment.bad_witness", witness.identity.hex())
 
 

@@ -36,7 +36,7 @@ _NONCE_BYTES: Final = ID_BYTES // 2
 
 
 async def update_treatments(turn: Turn, standing: Standing) -> None:
-    """Attest, renew or end the treatments on the linked accounts, and on an own account that is claimed or linked."""
+    """Attest, renew or end the treatments on the account itself and on its linked accounts."""
     graph = await turn.people.graph([turn.account])
     person = graph.person(turn.account)
     links_by_account = {
@@ -49,12 +49,12 @@ async def update_treatments(turn: Turn, standing: Standing) -> None:
     def circumstances(state: StateReader) -> tuple[bool, bool, bool]:
         return (
             representation.account_of(state, turn.account).manager is None,
-            permissions.is_represented(state, links_by_account, turn.now_ms),
+            permissions.is_represented(state, person.accounts, turn.now_ms),
             permissions.is_sharing(state, person.accounts),
         )
 
     is_claimed, has_representative, is_sharing = await turn.judge(circumstances)
-    if not links_by_account and not is_claimed:
+    if not (links_by_account or is_claimed or standing.is_sharing or turn.registration.treatments):
         return
     # A representative sees who treats her, so sensitive care is not attested while she has one.
     counts_sensitive_care = standing.has_agreed_here and not has_representative
@@ -142,8 +142,10 @@ def _current(
 
 async def _attest(turn: Turn, body: AttestTreatment, link: bytes) -> None:
     """Submit a treatment with the first witness that answers. A holder's refusal to witness is final for this turn."""
-    witnesses = await turn.judge(partial(witnesses_of, patient=body.patient))
-    error = Refused("discovery.not_witnessed", "no other member holds or stores the account")
+    witnesses = await turn.judge(partial(witnesses_of, patient=body.patient, attester=turn.session.identity))
+    error = (
+        Refused("discovery.not_witnessed", "no other member holds or stores the account") if link else None
+    )
     for witness in [member for member in witnesses if member != turn.session.identity]:
         try:
             attestation: Attestation = await turn.members.call(
@@ -156,7 +158,7 @@ async def _attest(turn: Turn, body: AttestTreatment, link: bytes) -> None:
         else:
             await turn.session.act("treatment.attest", replace(body, witness=attestation), certified=True)
             return
-    if link:
+    if error is not None:
         raise error
 
 

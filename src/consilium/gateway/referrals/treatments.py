@@ -91,7 +91,7 @@ class ReferralTreatments:
         witnesses = [referral.peer]
         if referral.role == "sender":
             witnesses = await CertifiedState(institution.rpc).judge(
-                partial(witnesses_of, patient=referral.patient)
+                partial(witnesses_of, patient=referral.patient, attester=institution.identity)
             )
         members = await Members.of(institution)
         for witness in [member for member in witnesses if member != institution.identity]:

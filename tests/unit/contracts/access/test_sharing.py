@@ -277,6 +277,16 @@ def test_only_the_holder_or_a_custodian_of_the_general_records_witnesses(world):
     world.ok(SOUTH, attestation, care.attesting(world, "n", witness=DAN))
 
 
+def test_any_provider_witnesses_a_holder_that_is_the_only_custodian(world):
+    world.ok(NORTH, proposing())
+    world.ok(PETRA, records.BeginEpoch(GENERAL, [w.some_point("new")], [NORTH.id]))
+    assert (
+        world.refused(NORTH, care.attesting(world, "w", institution=NORTH, witness=WEST))
+        == "treatment.bad_witness"
+    )
+    world.ok(NORTH, care.attesting(world, "s", institution=NORTH, witness=SOUTH))
+
+
 def test_the_holder_ends_a_treatment_while_it_manages_patients(world):
     world.ok(SOUTH, care.attesting(world, "second"))
     world.ok(NORTH, care.ending())

@@ -14,6 +14,7 @@ from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import consent
 from consilium.contracts.records import records
 from consilium.database import care_plans, chart_entries, following, imaging, inbox, member_notices, referrals
+from consilium.database.exchange import forms, registrations, schema as exchange, work
 from consilium.database.member_notices import Notice
 from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.dicomweb.routes import DicomWeb
@@ -119,6 +120,27 @@ async def _inbox_deadlines(site):
 
     store_each(site, inbox.add, overdue_order, site.now_ms() - 1)
     return counter(site, inbox.ITEMS, inbox.ITEMS.c.state == "waiting")
+
+
+@case("sharing.accounts")
+async def _sharing_accounts(site):
+    store_each(site, work.request, lambda patient: patient)
+    return counter(site, exchange.WORK)
+
+
+@case("sharing.choices")
+async def _sharing_choices(site):
+    """The ledger does not know these patients, so a stand-in accepts their choices."""
+    site.monkeypatch.setattr("consilium.ingest.choice_forms.sharing.choose", mock.AsyncMock())
+    store_each(site, forms.add, lambda patient: forms.Form(RECORD, patient, "refused", 1, "signed", "Rosa"))
+    return counter(site, exchange.FORMS, exchange.FORMS.c.due_ms.is_not(None))
+
+
+@case("sharing.events")
+async def _sharing_events(site):
+    store_each(site, registrations.change, lambda patient: patient, lambda stored: stored)
+    publish(site, consent.GRANTED)
+    return missing(counter(site, exchange.WORK))
 
 
 @case("referrals.events")

@@ -18,6 +18,7 @@ from consilium.database.jobs import attempts, follower, item_loop, work_queue
 from consilium.gateway.app import server
 from consilium.gateway.app.running_jobs import run_beside, running_jobs
 from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.exchange.jobs import AfterVote
 from consilium.gateway.writes import filed_entries
 from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import JobRunner, Periodic, code_of
@@ -69,7 +70,9 @@ async def declared_jobs(north, folder):
         pytest.raises(JobsDeclared),
     ):
         await server.serve(*arguments, None, None, None)
-    return {job.name: job for job in run_jobs.call_args.args[0].jobs}
+    return {
+        job.name: job.job if isinstance(job, AfterVote) else job for job in run_jobs.call_args.args[0].jobs
+    }
 
 
 @pytest.fixture(autouse=True)
