@@ -20,6 +20,7 @@ from scripts.tooling.benchmark import (
     cometbft,
     delays,
     devices,
+    discovery,
     fhir,
     fhir_growth,
     fhir_isolation,
@@ -85,7 +86,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|state",
+        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|discovery|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
@@ -139,6 +140,9 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     )
     matching.add_options(
         commands.add_parser("matching", help="linked patients and false links, compared with Splink")
+    )
+    discovery.add_options(
+        commands.add_parser("discovery", help="from an admission to the outside allergy, in a growing index")
     )
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
@@ -411,6 +415,8 @@ def main() -> int:
         measurements = opening.run(options, progress)
     elif options.command == "matching":
         measurements = matching.run(options, progress)
+    elif options.command == "discovery":
+        measurements = asyncio.run(discovery.run(options, progress))
     elif options.command == "steps":
         measurements = steps.run(options, progress)
     else:

@@ -81,7 +81,7 @@ class FirstDay:
         )
         elapsed_s = monotonic_s() - start_s
         tell(
-            f"She signs one form at reception, and {reader_name} finds her at {holder_name} without anybody's help. "
+            f"She signs one form at reception, and {reader_name} finds her at {holder_name} automatically. "
             f"After {elapsed_s:.1f} seconds, the same chart shows her allergy from {holder_name}: {ALLERGY}."
         )
         return round(elapsed_s * 1000)
