@@ -24,7 +24,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.connector.erasure",  # This module adds the erasure hook to `connector.tables`.
     # The endpoint
     "consilium.gateway.shared.schema",
-    "consilium.gateway.charts.served_ids",
+    "consilium.gateway.gate.served_ids",
     "consilium.gateway.writes.schema",
     "consilium.gateway.smart.schema",
     "consilium.gateway.consent.schema",

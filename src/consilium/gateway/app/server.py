@@ -43,7 +43,6 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
-from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
 from consilium.gateway.consent.accounting import AccountingCache
@@ -62,6 +61,7 @@ from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, conten
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.gate.role_limits import RolePolicy
+from consilium.gateway.gate.served_ids import ServedIds
 from consilium.gateway.ihe import cross_reference
 from consilium.gateway.ihe.backfill import (
     DUPLICATES_INTERVAL_S,

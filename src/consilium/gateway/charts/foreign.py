@@ -17,8 +17,8 @@ from consilium.appkit.hooks import FOREIGN_READERS, ForeignReaders
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.session import Session
 from consilium.gateway.charts.records import ChartReader, ReadChart
-from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.core.requester import NETWORK_BYTES, FhirRequester
+from consilium.gateway.gate.served_ids import ServedIds
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_node_error, is_transient_error
 

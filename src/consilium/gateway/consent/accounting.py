@@ -18,9 +18,9 @@ from consilium.contracts.access.accounting import Line
 from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS
 from consilium.contracts.people import identity
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.consent.audit_events import audit_event
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.served_ids import ServedIds
 from consilium.gateway.gate.token_limits import (
     require_patient,
 )

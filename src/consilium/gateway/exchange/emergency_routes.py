@@ -107,7 +107,7 @@ class EmergencyRoutes:
         if body.card is not None:
             if rule is None:
                 raise Refused("sharing.not_chosen")
-            known_accounts, demographics = [], demographics_of(body.card)
+            known_accounts, demographics = list[bytes](), demographics_of(body.card)
         else:
             known_accounts, demographics = await self._registration(
                 requester, bytes.fromhex(body.patient or "")

@@ -54,7 +54,8 @@ async def index(turn: Turn, key: TagKey, tags: tuple[bytes, ...]) -> None:
             registrations.index(transaction, registration, locator_ids)
         return registration
 
-    turn.registration = await turn.write(store) or turn.registration
+    indexed = await turn.write(store)
+    turn.registration = indexed or turn.registration
 
 
 def _keys_digest(turn: Turn, key: TagKey) -> bytes:

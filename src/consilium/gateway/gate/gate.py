@@ -14,11 +14,11 @@ from consilium.client.linking.document import VerifiedLink
 from consilium.client.linking.person import AccountGraph, Person
 from consilium.database import staff_merges
 from consilium.database.staff_merges import MergedPatient
-from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
 from consilium.gateway.gate.role_limits import RolePolicy, is_staff, limited_to
+from consilium.gateway.gate.served_ids import ServedIds
 from consilium.gateway.gate.token_limits import covered_patients, may_read
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter

@@ -21,11 +21,11 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records.records import PATIENTS
-from consilium.gateway.charts.served_ids import ServedIds
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import DRAFTS_PER_PATIENT_MAX, Drafts
 from consilium.gateway.consent.routes import routes
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.served_ids import ServedIds
 from consilium.gateway.rest.app import application
 from consilium.ledger.receipt import verify_receipt
 from consilium.testkit.memory.network import later, network, staff
