@@ -77,12 +77,8 @@ class Demo:
         await self._run_emergency_steps(self._patients[-1])
         await self._check_log()
         await self._show_accounting(self._patients[0])
-        # The erasure mostly waits for the holders, so the first day runs meanwhile.
-        _, first_day_lines = await asyncio.gather(
-            self._erase_patient(self._patients[-1]), self._run_first_day()
-        )
-        for line in first_day_lines:
-            self._print_line(line)
+        await self._erase_patient(self._patients[-1])
+        await self._run_first_day()
         await self._verify_receipts()
         start_s = monotonic_s()
         folders = [node.path for node in self._cluster.nodes]
@@ -329,20 +325,18 @@ class Demo:
             expect_allowed=False,
         )
 
-    async def _run_first_day(self) -> list[str]:
-        """Run the first day, and return its description."""
+    async def _run_first_day(self) -> None:
         start_s = monotonic_s()
-        lines = ["The members vote for opt-in, and two of them connect their feeds:"]
+        self._print_line("The members vote for opt-in, and two of them connect their feeds:")
         async with AsyncExitStack() as stack:
             day = FirstDay(self._cluster.folder, stack)
             await day.connect_feeds(lambda: None, keeps_gateways=False)
             self.tally.outside_allergy_ms = await day.share(
                 f"Institution {HOLDER + 1}",
                 f"Institution {READER + 1}",
-                lambda text: lines.append(f"  {text}"),
+                lambda text: self._print_line(f"  {text}"),
             )
         self.tally.spent("first day", start_s)
-        return lines
 
     async def _verify_receipts(self) -> None:
         start_s = monotonic_s()
