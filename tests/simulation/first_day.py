@@ -59,7 +59,10 @@ class Region:
     async def wait(self, seconds=10):
         await self.world.network.pause(seconds)
 
-    async def send(self, hospital, patient, event="A01", *, allergy="", visit="V1", extra=()):
+    async def send(self, hospital, patient, event="A01", **details):
+        await inputs.send_message(self.member(hospital), self.message(hospital, patient, event, **details))
+
+    def message(self, hospital, patient, event="A01", *, allergy="", visit="V1", extra=()):
         inputs.next_second(self.world)
         now = f"{inputs.senders_time(self.world):{inputs.HL7_TIME}}"
         identifiers = f"{patient.record_number}^^^{hospital}&{AUTHORITIES[hospital]}&ISO^MR"
@@ -74,7 +77,7 @@ class Region:
             f"PV1|1|I|W3^12^1{'|' * 16}{visit}{patient.record_number}{'|' * 25}{now}{discharge}",
             *([f"AL1|1|DA|^{allergy}|SV|Anaphylaxis"] if allergy else []),
         ]
-        await inputs.send_message(self.member(hospital), "".join(f"{line}\r" for line in segments).encode())
+        return "".join(f"{line}\r" for line in segments).encode()
 
     async def admit(self, patient, **allergies_by_hospital):
         for hospital, allergy in allergies_by_hospital.items():
@@ -528,8 +531,27 @@ async def a_family_doctor_is_warned_before_a_permit_ends_and_when_it_is_withdraw
     assert await warnings() == ["sharing-ended"]
 
 
+async def an_admission_into_another_hospitals_account_is_confirmed_once_she_has_agreed(region):
+    agreed, unasked = Patient("Dagny", "Thorvaldsen", "19580214"), Patient("Elvira", "Scarpelli", "19711003")
+    for patient in (agreed, unasked):
+        await region.admit(patient, South="Penicillin")
+    await region.choose(SOUTH, agreed, "agreed")
+    for patient in (agreed, unasked):
+        path, account = (
+            region.world.network.folder / f"{patient.given}.hl7",
+            region.account(SOUTH, patient).hex(),
+        )
+        path.write_bytes(region.message(NORTH, patient))
+        await region.member(NORTH).command("records", "import", str(path), "--patient", account)
+        await region.wait()
+        visits = await region.world.http("North-doctor").get(f"/fhir/Encounter?patient={account}")
+        assert ("unconfirmed" in visits.accepted().text) == (patient is unasked)
+        assert await region.is_treated(patient, by=NORTH, at=SOUTH) == (patient is agreed)
+
+
 SCENARIOS = {
     "opt-in": (
+        an_admission_into_another_hospitals_account_is_confirmed_once_she_has_agreed,
         one_agreement_shows_both_other_hospitals_and_one_refusal_ends_it,
         an_agreement_reaches_a_hospital_that_registers_her_later,
         a_referral_proceeds_once_the_desk_has_recorded_her_agreement,

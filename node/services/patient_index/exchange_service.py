@@ -108,6 +108,9 @@ class ExchangeService:
         state, wallet, now_ms = requests.state(), requests.require_wallet(), requests.clock()
         links = LinkRequests(transaction, state, wallet, requests.chain_id, member, now_ms)
         if isinstance(request, messages.Witness):  # A custodian need not be a provider.
+            if request.demographics is not None:  # It could test a guess, so it counts as a search.
+                self._budgets.spend(transaction, member, "searches", now_ms)
+                return links.witness_visit(request, request.demographics, digest)
             return links.witness(request)
         if not choices.is_provider(state, wallet.identity):
             raise Refused("sharing.not_a_provider", wallet.identity.hex())

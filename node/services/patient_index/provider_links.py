@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -15,10 +16,14 @@ from consilium.contracts.people import choices
 from consilium.contracts.people.attestation import Attestation
 from consilium.contracts.writing.provider_rules import witnesses_of
 from consilium.database import DatabaseTransaction, people, referrals
-from consilium.database.exchange import matches, registrations, work
+from consilium.database.exchange import matches, registrations, schema, work
 from consilium.formats.fhir.referrals import OPEN_STATES
+from consilium.formats.person_matching import discovery
+from consilium.formats.person_matching.discovery import Demographics
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
+from consilium.node.services.patient_index import directory
+from consilium.node.services.patient_index.api import LookupLogEntry
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +84,32 @@ class LinkRequests:
         )
         if not is_allowed or self.wallet.identity not in witnesses_of(state, account, self.member):
             raise Refused("discovery.not_witnessed", account.hex())
+        return attest(self.chain_id, self.member, "treatment.attest", request.treatment, self.wallet)
+
+    def witness_visit(
+        self, request: messages.Witness, demographics: Demographics, digest: bytes
+    ) -> Attestation | None:
+        """Co-sign a treatment by a provider that certainly knows the patient, if a search would find her too.
+
+        This returns None instead of raising an error, so that the request stays in her log and in the budget.
+        """
+        transaction, state, account = self.transaction, self.state, request.treatment.patient
+        registration = registrations.find(transaction, account)
+        if registration is None or choices.holder_of(state, account) != self.wallet.identity:
+            return None
+        directory.add_match(
+            transaction, account, digest, LookupLogEntry(self.now_ms, self.member, self.member)
+        )
+        frequency = partial(registrations.frequency, transaction)
+        accounts = people.person_in(transaction, account, state).accounts
+        if (
+            discovery.grade(demographics, registration.demographics, frequency) != "certain"
+            or registration.is_hidden
+            or schema.setting(transaction, schema.PART_2)
+            or any(match.was_undone for match in matches.of_account(transaction, account))
+            or not permissions.shares_with(state, accounts, self.member, self.now_ms)
+        ):
+            return None
         return attest(self.chain_id, self.member, "treatment.attest", request.treatment, self.wallet)
 
     def _is_referred(self, account: bytes) -> bool:

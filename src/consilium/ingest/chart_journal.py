@@ -25,11 +25,13 @@ from consilium.ingest.matching.arrivals import Deletion
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
+from consilium.ingest.matching.exchange_events import VISIT_TYPES
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import lost_records
 from consilium.ingest.matching.reconciliation import reconcile
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.outside_visits import attest_visit
 from consilium.ingest.payloads import Prepared
 from consilium.ingest.review.unresolved import hold_unresolved
 from consilium.ingest.revisions import categories_of
@@ -175,6 +177,8 @@ class ChartJournal:
             await self.database.write_grouped(
                 self._journal.note_care, patient, versions, creator, self._session.clock_ms
             )
+            if any(version.fingerprint.kind in VISIT_TYPES for version in versions):
+                await attest_visit(self._session, self.database, patient)
 
     async def write_once(
         self,

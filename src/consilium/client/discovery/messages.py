@@ -15,6 +15,7 @@ from consilium.client.crypto.sharing import CUSTODIANS_MAX
 from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX
 from consilium.client.linking.document import DOCUMENT_BYTES_MAX
 from consilium.contracts.access.treatment import AttestTreatment
+from consilium.formats.person_matching.discovery import Demographics
 from consilium.ledger.codec import Bytes16, Bytes32
 from consilium.ledger.errors import Refused
 
@@ -136,10 +137,12 @@ class Witness(_Request, frozen=True):
     """Asks for the co-signature on a treatment. The answer is an `Attestation`.
 
     `link` connects the account with one that the sender holds. It is empty if the sender holds the account itself.
+    A sender that has admitted her without an account of its own sends her `demographics` instead.
     """
 
     treatment: AttestTreatment
     link: EncodedLink = b""
+    demographics: Demographics | None = None
 
 
 Request: TypeAlias = (
