@@ -57,7 +57,7 @@ def answer(
         return queries.encrypt_answer(None, NO_MATCH)
     query, key = opened
     patients: dict[bytes, Registration] = {}
-    for registration in sorted(found, key=lambda one: one.account):
+    for registration in sorted(found, key=lambda patient: patient.account):
         if _exists(state, registration.account):
             patients.setdefault(people.person_in(transaction, registration.account).survivor, registration)
     grade, accounts = discovery.decide(
@@ -91,7 +91,7 @@ def _candidate(
         return Candidate([], Demographics())
     # The asker needs the end of a number only to see whether two providers know different people.
     number_ends = tuple(
-        NationalNumber(one.scheme, one.text[-NUMBER_END_CHARS:]) for one in demographics.numbers
+        NationalNumber(number.scheme, number.text[-NUMBER_END_CHARS:]) for number in demographics.numbers
     )
     demographics = replace(
         demographics,

@@ -98,7 +98,9 @@ class Searcher:
     ) -> dict[bytes, Registration]:
         """Drop the patients whom a reviewer has ruled out, and let one registration stand for merged accounts."""
         patients: dict[bytes, Registration] = {}
-        for candidate in sorted(candidates, key=lambda one: (one.account not in stored_matches, one.account)):
+        for candidate in sorted(
+            candidates, key=lambda patient: (patient.account not in stored_matches, patient.account)
+        ):
             merged = people.person_in(self.transaction, candidate.account).merged
             is_rejected = any(
                 account in stored_matches and stored_matches[account].state == "rejected"

@@ -56,7 +56,8 @@ async def attest_visit(session: Session, database: Database, account: bytes) -> 
             treatment.relationships_between(state, account, session.identity),
         )
         is_attested = any(
-            min(until_ms, now_ms + TREATMENT_MS - RENEWAL_MS) <= one.not_after for _, one in relationships
+            min(until_ms, now_ms + TREATMENT_MS - RENEWAL_MS) <= relationship.not_after
+            for _, relationship in relationships
         )
         is_needed = not is_attested and treatment.RELATIONSHIPS.get(state, treatment_id) is None
         return holder if is_needed and holder != session.identity else None

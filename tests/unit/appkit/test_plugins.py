@@ -58,8 +58,12 @@ def test_the_bundled_manifests_match_their_folders():
                 wrong.append(f"{name}: {field}")
         files = [path for path in plugin.folder.rglob("*.py") if "tests" not in path.parts[-2:]]
         source = "".join(path.read_text("utf-8") for path in files if path.name != "manifest.py")
-        # No command opens these two stores by their paths.
-        store_paths = {store.path for store in plugin.manifest.stores} - {"appointments", "invitations"}
+        # No command opens these stores by their paths.
+        store_paths = {store.path for store in plugin.manifest.stores} - {
+            "appointments",
+            "invitations",
+            "linked-claims",
+        }
         wrong += [f"{name}: {path}" for path in store_paths if f'= "{path}"' not in source]
     assert wrong == []
 

@@ -30,7 +30,7 @@ def prevailing(recorded_choices: Iterable[Choice | None]) -> Choice | None:
     """Return the newest of a person's choices, unless it is an agreement that cannot lift an earlier refusal."""
     winner, permits_ended_ms = None, 0
     for choice in sorted(
-        filter(None, recorded_choices), key=lambda one: (one.chosen_ms, one.decision == REFUSED)
+        filter(None, recorded_choices), key=lambda choice: (choice.chosen_ms, choice.decision == REFUSED)
     ):
         permits_ended_ms = max(permits_ended_ms, choice.permits_ended_ms)
         if winner is None or winner.decision == AGREED or choices.may_lift(choice, winner):
@@ -106,7 +106,10 @@ def denies(state: StateReader, accounts: Iterable[bytes], member: bytes, time_ms
     for account in accounts:
         chart, facts = records.PATIENTS.get(state, account), gather(state, member, account, time_ms)
         compartment_ids = chart.compartments if chart and facts.consents else ()
-        general_id = next((one for one in compartment_ids if is_general(state, one)), bytes(16))
+        general_id = next(
+            (compartment_id for compartment_id in compartment_ids if is_general(state, compartment_id)),
+            bytes(16),
+        )
         question = Question(facts, general_id, True, TREATMENT_PURPOSE, time_ms)
         if any(opinion_of(consent, question).denies for _, consent in facts.consents):
             return True

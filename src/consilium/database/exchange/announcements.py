@@ -48,8 +48,8 @@ def store(transaction: DatabaseTransaction, member: bytes, request: Announce, no
         )
     locator_ids = [locator.id for locator in (*request.locators, *(earlier.locators if earlier else ()))]
     still_named = {
-        one.account
-        for one in registrations.with_locators(transaction, [locator.id for locator in request.locators])
+        found.account
+        for found in registrations.with_locators(transaction, [locator.id for locator in request.locators])
     }
     for registration in registrations.with_locators(transaction, locator_ids):
         work.request(transaction, registration.account)
@@ -59,7 +59,7 @@ def store(transaction: DatabaseTransaction, member: bytes, request: Announce, no
                 transaction,
                 registration.account,
                 lambda stored: replace(
-                    stored, refusers=tuple(one for one in stored.refusers if one.member != member)
+                    stored, refusers=tuple(refuser for refuser in stored.refusers if refuser.member != member)
                 ),
             )
 

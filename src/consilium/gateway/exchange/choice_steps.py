@@ -74,7 +74,9 @@ async def apply_choices(turn: Turn, tags: Sequence[bytes]) -> Standing:
         ]
         other_choices += filter(None, (_announced_refusal(state, match) for match in refusing_matches))
         entry = choices.choices_of(state, account)
-        has_refusal = any(one is not None and one.decision == REFUSED for one in (entry.own, *other_choices))
+        has_refusal = any(
+            choice is not None and choice.decision == REFUSED for choice in (entry.own, *other_choices)
+        )
         other_choices += _lasting_choices(state, former_sources, has_refusal=has_refusal)
         return entry.copied, permissions.wanted_copy(entry, other_choices, own_id, turn.now_ms)
 
@@ -120,9 +122,9 @@ def _sources(
     announcing_accounts = {match.other for match in refusing_matches}
     # An account that now announces other details has been corrected, and is not hers.
     refusers = {
-        one.account: one
-        for one in registration.refusers
-        if one.account in announcing_accounts or one.account not in heard_accounts
+        refuser.account: refuser
+        for refuser in registration.refusers
+        if refuser.account in announcing_accounts or refuser.account not in heard_accounts
     }
     refusers |= {
         match.other: Refuser(match.other, match.member, match.is_private)
@@ -133,7 +135,7 @@ def _sources(
         if match.state == "rejected":
             refusers.pop(match.other, None)
     return tuple(refusers.values()), [
-        *(_FormerSource(one.account, one.is_private) for one in refusers.values()),
+        *(_FormerSource(refuser.account, refuser.is_private) for refuser in refusers.values()),
         *(
             _FormerSource(match.other, match.is_private)
             for match in stored_matches

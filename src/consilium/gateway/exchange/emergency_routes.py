@@ -135,10 +135,12 @@ class EmergencyRoutes:
                 for account in accounts[ACCOUNTS_MAX:]
             ]
             doubtful += [
-                one for one in found.doubtful if {*accounts, *hidden_accounts}.isdisjoint(one.accounts)
+                candidate
+                for candidate in found.doubtful
+                if {*accounts, *hidden_accounts}.isdisjoint(candidate.accounts)
             ]
             request_facts.report_read(
-                [*accounts, *(one for candidate in doubtful for one in candidate.accounts)]
+                [*accounts, *(account for candidate in doubtful for account in candidate.accounts)]
             )
         return private_json_response(
             {

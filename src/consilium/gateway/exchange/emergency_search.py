@@ -78,7 +78,10 @@ def grouped(answers: Mapping[bytes, EmergencyAnswer | Refused]) -> Found:
             for candidate in answer.candidates
         ]
 
-    certain, doubtful = graded("certain"), [one for one in graded("doubtful") if one.accounts]
+    certain, doubtful = (
+        graded("certain"),
+        [candidate for candidate in graded("doubtful") if candidate.accounts],
+    )
     unanswered = [member for member, answer in answers.items() if isinstance(answer, Refused)]
     if not all(candidate.accounts for candidate in certain):
         return Found([], [], True, unanswered)

@@ -109,7 +109,12 @@ async def _update(
     relationships, is_denied, has_died, ended_ms = await turn.judge(read)
     until_ms = max((end_ms for start_ms, end_ms in periods if ended_ms <= start_ms <= now_ms), default=0)
     attested_ms = max(
-        (one.not_after for one in relationships.values() if one.practitioners is None), default=0
+        (
+            relationship.not_after
+            for relationship in relationships.values()
+            if relationship.practitioners is None
+        ),
+        default=0,
     )
     if until_ms <= now_ms or is_denied or has_died:
         own_ids = [key for key in relationships if _is_automatic(turn.database, key)]

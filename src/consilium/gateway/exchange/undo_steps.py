@@ -71,7 +71,11 @@ async def _finish(turn: Turn, ending: Ending, journal: IntakeJournal) -> None:
     remaining = () if is_told else (replace(ending, is_applied=True),)
     await turn.change(
         lambda stored: replace(
-            stored, endings=(*(one for one in stored.endings if one != ending), *remaining)
+            stored,
+            endings=(
+                *(stored_ending for stored_ending in stored.endings if stored_ending != ending),
+                *remaining,
+            ),
         )
     )
 
@@ -146,7 +150,9 @@ async def _own_decisions(
 ) -> list[inbox.Item]:
     """Return an item for each decision that the institution's prescribers have filed in an account since a time."""
     fingerprints = await turn.database.query(journal.recorded, account)
-    statement_ids = {one.record for one in fingerprints if one.kind == "MedicationStatement"}
+    statement_ids = {
+        fingerprint.record for fingerprint in fingerprints if fingerprint.kind == "MedicationStatement"
+    }
     items = []
     for line in await own_lines(turn.session, account) if statement_ids else ():
         if line.record not in statement_ids or line.anchored_ms < since_ms or line.later is not None:

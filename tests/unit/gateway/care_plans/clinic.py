@@ -45,6 +45,7 @@ class Clinic:
                 for name in ("linked_accounts", "limited_patients", "hidden_patients")
             }
         )
+        self.gate.emergency_accounts = None
         self.gate.person = mock.AsyncMock(side_effect=lambda account, requester=None: Person((account,), ()))
         self.services = SimpleNamespace(database=database, session=self.session, gate=self.gate)
         self.job = reminders.Reminders(self.services, None)

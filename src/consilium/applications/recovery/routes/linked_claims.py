@@ -233,4 +233,6 @@ async def _has_guardian(session: Session, account: bytes) -> bool:
 
 async def _is_proposed(session: Session, claim: LinkedClaim) -> bool:
     proposals = await client.proposals(session, claim.device.account)
-    return any((one.key, one.proposer) == (claim.device.key, session.identity) for one in proposals)
+    return any(
+        (proposal.key, proposal.proposer) == (claim.device.key, session.identity) for proposal in proposals
+    )

@@ -10,6 +10,7 @@ import pytest
 from consilium import sdk
 from consilium.appkit import Request
 from consilium.applications.recovery import database as store
+from consilium.applications.recovery.database import linked_claims
 from consilium.applications.recovery.privacy import export
 from consilium.applications.recovery.routes import enrolment, invitations
 from consilium.applications.recovery.routes.settings import Settings
@@ -47,6 +48,7 @@ async def hospital_with(database):
 
 
 def exported(database, patient):
+    database.prepare(linked_claims.SCHEMA)
     with database.read() as transaction:
         return [invitation for _, invitation in export(transaction, patient)]
 

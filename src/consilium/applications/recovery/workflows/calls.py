@@ -150,7 +150,9 @@ def _state_of(request: PatientRequest) -> StateReader:
 
 def _device_key(transaction: DatabaseTransaction, request: PatientRequest) -> DeviceKey:
     wanted: WantedKey = request.value
-    linked = next((one for one in list_accounts(transaction, request) if one.account == wanted.account), None)
+    linked = next(
+        (entry for entry in list_accounts(transaction, request) if entry.account == wanted.account), None
+    )
     if linked is None:
         raise NOT_LINKED(wanted.account)
     if not linked.is_claimable:

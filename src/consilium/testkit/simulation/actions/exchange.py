@@ -181,7 +181,7 @@ async def _unfinished_work(world: World) -> str:
             choice = await sharing.choice_of(
                 world.institution(hospital).session, _find_account(world, name, hospital)
             )
-            if all(one in world.members for one in traveller.registrations) and not (
+            if all(hospital in world.members for hospital in traveller.registrations) and not (
                 choice and choice.decision == "refused"
             ):
                 return f"{name}'s refusal has not reached {hospital}"
@@ -193,7 +193,9 @@ def _wrong_link(world: World) -> str:
     for name, traveller in world.state(Exchange).travellers.items():
         if any(hospital not in world.members for hospital in traveller.registrations):
             continue
-        hospitals_by_account = {_find_account(world, name, one): one for one in traveller.registrations}
+        hospitals_by_account = {
+            _find_account(world, name, hospital): hospital for hospital in traveller.registrations
+        }
         linked_hospitals: dict[str, set[str]] = {}
         for hospital in (hospital for person, hospital in _registered(world) if person == name):
             accounts = _linked_accounts(world, name, hospital)
