@@ -22,11 +22,12 @@ from consilium.applications.questions import client as questions
 from consilium.applications.questions.client.secure.site import Site, StopAggregation
 from consilium.applications.questions.tests.consortium import LINEAR, Consortium, generated
 from consilium.applications.recovery import client as recovery
-from consilium.applications.recovery.routes import enrolment, recoveries
+from consilium.applications.recovery.database.linked_claims import DeviceKey
+from consilium.applications.recovery.routes import enrolment, linked_safeguards, recoveries
 from consilium.client.crypto import sharing
 from consilium.client.operations.consent import handover
 from consilium.client.operations.consent.representation import new_key_proof
-from consilium.client.operations.records.records import class_map_from, current_epoch
+from consilium.client.operations.records.records import class_map_from, current_epoch, enrol
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
 from consilium.database import member_notices
@@ -179,6 +180,44 @@ async def hand_over_account(lost_answer, _, folder):
             await repeat_job(lost_answer, context, enrolment.advance)
 
 
+async def propose_linked_claim(lost_answer, *_):
+    async with network() as care:
+        care.share_writes()
+        claim = await claim_of(care, Wallet.create("phone").speaking_for(care.petra.identity))
+        with mock.patch.object(enrolment.deposits, "store", return_value=True):
+            await lost_answer.repeat(lambda: enrolment.propose(care.north, care.patient, claim, b"claim"))
+        assert [proposal.key for proposal in await recovery.proposals(care.north, care.petra.identity)] == [
+            claim.key
+        ]
+
+
+async def approve_linked_claim(lost_answer, _, folder):
+    """South has enrolled the patient of a linked account. A stand-in replaces the checks of that link."""
+    async with network() as care:
+        care.share_writes()
+        patient, context = care.petra.identity, job_context(care.south, folder)
+        offer = await recovery.offer(care.north, patient, Wallet.create("phone").speaking_for(patient))
+        await recovery.propose(care.north, offer)
+        source = Wallet.create("Petra at South", "patient")
+        await enrol(care.south, "patient", source)
+
+        async def approve():
+            (proposal,) = await recovery.proposals(care.south, patient)
+            await linked_safeguards.approve_announced_key(context, patient, proposal)
+
+        with (
+            mock.patch.object(
+                linked_safeguards, "read", return_value=[DeviceKey(patient, offer.key, source.identity, ())]
+            ),
+            mock.patch.object(linked_safeguards, "obstacle_to", return_value=""),
+            mock.patch.object(
+                linked_safeguards, "account_of", return_value=SimpleNamespace(manager=care.north.identity)
+            ),
+        ):
+            await lost_answer.repeat(approve)
+        assert care.south.identity in (await recovery.proposals(care.south, patient))[0].approved_by
+
+
 SCENARIOS = {
     "datasets.earn": collect_order,
     "prescription.cancel": restrict("end"),
@@ -188,7 +227,9 @@ SCENARIOS = {
     "prescription.resume": restrict("pause", "resume"),
     "questions.contribute": aggregate(has_result=True),
     "questions.decline": aggregate(has_result=False),
+    "recovery.approve": approve_linked_claim,
     "recovery.cancel": hand_over_account,
     "recovery.complete": complete_recovery,
+    "recovery.propose": propose_linked_claim,
     "takeover.complete": hand_over_account,
 }

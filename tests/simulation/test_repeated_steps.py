@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from unittest import mock
+
 import pytest
 from structlog.testing import capture_logs
 
@@ -11,17 +14,25 @@ from consilium.applications.devices.model.measurements import OXYGEN
 from consilium.applications.devices.tests.home import MINUTE_MS, home
 from consilium.applications.devices.workflows.hub import sync_alerts
 from consilium.client.operations.charts import erasure
-from consilium.client.operations.consent import representation
+from consilium.client.operations.consent import representation, sharing
 from consilium.client.operations.identity import managed
+from consilium.client.operations.identity.attestation import attest
 from consilium.client.operations.records import records, writing
 from consilium.client.wallet import Wallet
+from consilium.contracts.access.treatment import TREATING
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.people.choices import CHOICES
 from consilium.contracts.people.protection import PROTECTIONS
 from consilium.contracts.writing.segments import SEGMENT_RECORDS_MAX
+from consilium.database.exchange import schema as exchange
+from consilium.database.exchange.forms import Form
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.formats.person_matching.discovery import Demographics
+from consilium.ingest import outside_visits
+from consilium.ingest.choice_forms import ChoiceForms
 from consilium.ingest.queue.api import Change
 from consilium.ingest.review.store import ReviewQueue
 from consilium.testkit.contracts import some
@@ -82,6 +93,42 @@ async def apply_opt_out(lost_answer, opened, _):
         await record(hospital, NORA)
         lost_answer.is_armed = True
         await record(hospital, opt_out)
+
+
+async def record_choice(lost_answer, opened, _):
+    async with opened() as hospital:
+        await record(hospital, NORA)
+        north, account = hospital.care.north, Sources(hospital).account()
+        choice_forms = ChoiceForms(north, hospital.database)
+        hospital.database.prepare(exchange.SCHEMA)
+        form = Form(some("form"), account, "refused", north.clock_ms, "signed", "Rosa")
+        await lost_answer.repeat(lambda: choice_forms.submit(form))
+        assert (await north.state(CHOICES, account)).own.form == form.id
+
+
+async def attest_outside_visit(lost_answer, opened, _):
+    """South admits North's patient. Stand-ins replace South's registration of her, and the call to North's node."""
+    async with opened() as hospital:
+        await record(hospital, NORA)
+        care, patient = hospital.care, Sources(hospital).account()
+        await sharing.propose(care.north, "opt-out", [care.north.identity, care.south.identity])
+        await care.tick()
+
+        async def witness(_member, request, _answer_type):
+            sender = care.south.identity
+            return attest(
+                care.north.chain_id, sender, "treatment.attest", request.treatment, care.north.wallet
+            )
+
+        visit = Demographics(), care.south.clock_ms, care.south.clock_ms + DAY_MS
+        with (
+            mock.patch.object(outside_visits, "_present_visit", return_value=visit),
+            mock.patch.object(outside_visits.Members, "of", return_value=SimpleNamespace(call=witness)),
+        ):
+            await lost_answer.repeat(
+                lambda: outside_visits.attest_visit(care.south, hospital.database, patient)
+            )
+        assert len((await care.north.state(TREATING, patient, care.south.identity)).relationships) == 1
 
 
 async def record_many_results(lost_answer, opened, _):
@@ -185,10 +232,12 @@ SCENARIOS = {
     "records.begin_epoch": record_in_erased_category,
     "records.open_compartments": admit_patient,
     "representation.appoint": admit_patient,
+    "sharing.choose": record_choice,
+    "treatment.attest": attest_outside_visit,
     "writing.order": invite_hospital,
     **repeated_application_steps.SCENARIOS,
 }
-IDEMPOTENT = {"corrections.correct", "devices.anchor", "managed.protect", "writing.order"}
+IDEMPOTENT = {"corrections.correct", "devices.anchor", "managed.protect", "sharing.choose", "writing.order"}
 """The ledger accepts a repetition of these operations without a second effect, which their scenarios check."""
 
 _OUTBOX = (

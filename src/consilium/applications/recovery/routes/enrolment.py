@@ -212,7 +212,13 @@ async def propose(
         if not await deposits.store(patient_session, session.identity, deposit):
             raise Refused("rpc.unreachable", "the institution has no validator that can store the claim")
     proposal = contract.ProposeRecovery(patient, key, bytes(claim.encryption_key), bytes(claim.proof))
-    await client.propose(session, proposal)
+    try:
+        await client.propose(session, proposal)
+    except Refused:
+        # An earlier attempt may have committed after its timeout.
+        open_proposals = await client.proposals(session, patient)
+        if not any((entry.proposer, entry.key) == (session.identity, key) for entry in open_proposals):
+            raise
 
 
 async def _load_claim(institution: bytes, patient_session: Session, key: bytes) -> str:

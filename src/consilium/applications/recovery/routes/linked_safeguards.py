@@ -127,5 +127,14 @@ async def approve_announced_key(context: JobContext, account: bytes, proposal: c
             and (await account_of(session, account)).manager == proposal.proposer
             and not await obstacle_to(context, device)
         ):
-            await client.approve(session, account, proposal.key)
+            try:
+                await client.approve(session, account, proposal.key)
+            except Refused:
+                # An earlier attempt may have committed after its timeout.
+                open_proposals = await client.proposals(session, account)
+                if not any(
+                    entry.key == device.key and session.identity in entry.approved_by
+                    for entry in open_proposals
+                ):
+                    raise
             return
