@@ -7,9 +7,9 @@ registration and witnesses the treatment, so that the admission's records are co
 from __future__ import annotations
 
 import asyncio
+import logging
 from typing import Final
 
-import structlog
 from msgspec.structs import replace
 
 from consilium.client.certified_state import CertifiedState
@@ -34,7 +34,7 @@ RENEWAL_MS: Final = 21 * DAY_MS
 """A further message about the visit renews the treatment at most once in this time."""
 ATTEST_TIMEOUT_S: Final = 10.0
 
-_log = structlog.get_logger("ingest")
+_log = logging.getLogger("consilium.calls")
 
 
 async def attest_visit(session: Session, database: Database, account: bytes) -> None:
@@ -79,9 +79,8 @@ async def attest_visit(session: Session, database: Database, account: bytes) -> 
                 raise Refused("discovery.not_witnessed", account.hex())
             await session.act("treatment.attest", replace(body, witness=witness), certified=True)
     except (Refused, TimeoutError) as error:
-        _log.warning(
-            "ingest.visit_not_attested", code=error.code if isinstance(error, Refused) else "timeout"
-        )
+        code = error.code if isinstance(error, Refused) else "timeout"
+        _log.warning("The treatment was not attested (%s), so the visit's records may be unconfirmed.", code)
 
 
 def _present_visit(database: Database, account: bytes, now_ms: int) -> tuple[Demographics, int, int] | None:
