@@ -89,7 +89,7 @@ def _candidate(
     person, demographics = people.person_in(transaction, patient.account, state), patient.demographics
     if any(preferences_of(state, account).emergency_deny for account in person.accounts):
         return Candidate([], Demographics())
-    # The asker needs the end of a number only to see whether two providers know different people.
+    # The requester needs the end of a number only to see whether two providers know different people.
     number_ends = tuple(
         NationalNumber(number.scheme, number.text[-NUMBER_END_CHARS:]) for number in demographics.numbers
     )

@@ -1,4 +1,4 @@
-"""Compare an identity document that somebody has checked with the institution's own registration of a patient."""
+"""Compare an identity document that a clerk has checked with the institution's own registration of a patient."""
 
 from __future__ import annotations
 

@@ -145,7 +145,7 @@ export async function replaceLinkedKeys(session: Session, home: Home): Promise<b
   return isFinished && !outcomes.includes("foreign");
 }
 
-/** Returns `foreign` if one of her wallets has held the account, and somebody else has replaced its keys. */
+/** Returns `foreign` if one of her wallets has held the account, and another person has replaced its keys. */
 async function replaceKeysOf(session: Session, home: Home, account: string, formerWallets: Wallet[]): Promise<"safe" | "foreign"> {
   const newWallet = walletFor(session.wallet, home, account);
   if (await holdsAccount(session, newWallet)) return "safe";

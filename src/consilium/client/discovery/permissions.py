@@ -66,7 +66,7 @@ def wanted_copy(
 def may_answer(state: StateReader, accounts: Collection[bytes], asked_account: bytes) -> bool:
     """Return whether a person's choices let a provider find her, if it asks with its own account of hers.
 
-    The asker could have invented that account's key or its copied choice, so neither lifts a refusal.
+    The requester could have invented that account's key or its copied choice, so neither lifts a refusal.
     """
     choice = prevailing(choices.choice_of(state, account) for account in accounts)
     if choice is None or choice.decision == AGREED:

@@ -36,9 +36,9 @@ _WRAPPING: Final = Tag("consilium/discovery-wrapping/1")
 
 
 class Query(msgspec.Struct, frozen=True):
-    """The asker's account of a patient, and her demographics. `needs_review` rules out an automatic link.
+    """The requester's account of a patient, and her demographics. `needs_review` rules out an automatic link.
 
-    `is_private` says that her representatives and the addressee's staff must not learn of the asker without her.
+    `is_private` says that her representatives and the addressee's staff must not learn of the requester without her.
     """
 
     account: Bytes16
@@ -112,7 +112,7 @@ def open_query(
                 key = Aead(_WRAPPING.digest(member, tag)).decrypt(locator.key, _KEY)
                 return decode(_decrypt(key, box, _QUERY), Query), key
             except (CryptoError, Refused):
-                continue  # An error would tell the asker that the locator has matched.
+                continue  # An error would tell the requester that the locator has matched.
     return None
 
 

@@ -41,7 +41,7 @@ async def _complete(turn: Turn, match: Match) -> None:
     if discovery.changes_identity(match.own_demographics, demographics) and not await turn.read(
         _is_certain, match.demographics, demographics
     ):
-        await _end(turn, match, is_wrong=False)  # A correction may have made her somebody else.
+        await _end(turn, match, is_wrong=False)  # A correction may have made her another person.
         return
     if match.must_tell:
         try:

@@ -42,7 +42,7 @@ END_NOTE: Final = msgspec.json.encode({"format": "consilium-ended-link", "versio
 
 
 async def finish_endings(turn: Turn, journal: IntakeJournal) -> None:
-    """End each undone link on the ledger, end the treatments that rested on it, and tell everybody concerned."""
+    """End each undone link on the ledger, end the treatments that rested on it, and tell the people concerned."""
     for ending in turn.registration.endings:
         await turn.attempt(_finish(turn, ending, journal))
 

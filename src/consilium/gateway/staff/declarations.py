@@ -28,7 +28,7 @@ LETTERS: Final = "23456789BCDFGHJKLMNPQRSTVWXZ"
 CODE_LETTERS: Final = 8
 BODY_BYTES_MAX: Final = 1_024
 ACCOUNTS_MAX: Final = 16
-"""The most accounts of one patient for which two clinicians sign at once."""
+"""The most accounts of one patient for which two clinicians sign together."""
 
 Id = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
 Body = Annotated[str, Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * BODY_BYTES_MAX)]

@@ -1,4 +1,4 @@
-// The gateway's routes for the sharing desk (gateway/exchange/desk_routes.py).
+// The gateway's routes for reception's sharing panel (gateway/exchange/desk_routes.py).
 
 export type Decision = "agreed" | "refused";
 

@@ -11,7 +11,7 @@ import type { ChoiceRequest, Permit, Provider, RecordedForm, SharingDesk } from 
 import { categoryText, paperForm, paperReceipt } from "./sharing-papers.ts";
 
 const POLL_MS = 2_000;
-/** Each look is an entry in the patient's log, so the desk watches a search only for a short time. */
+/** Each look is an entry in the patient's log, so the panel watches a search only for a short time. */
 const POLLS_MAX = 10;
 const USUAL_DAYS = 90;
 const DAYS_MAX = 365;
