@@ -290,6 +290,38 @@ async def a_report_in_two_charts_opens_a_notice(way):
     assert way.world.identity(sent.patient).hex() in notice["message"]
 
 
+async def every_numbered_record_in_two_charts_opens_a_notice(way):
+    world, time = way.world, f"{way.collected:{inputs.HL7_TIME}}"
+    segments_by_label = {
+        "Order P{}": ("ORM^O01", f"ORC|NW|P{{}}|||||||{time}", f"OBR|1|P{{}}||{SODIUM}^Sodium^LN"),
+        "Order M{}": ("RDE^O11", f"ORC|NW|M{{}}|||||||{time}", "RXE||^Ramipril 5 mg|5||mg"),
+        "Vaccination V{}": ("VXU^V04", "ORC|RE||V{}", f"RXA|0|1|{time}||140^Influenza^CVX|0.5|mL"),
+        "Visit S{}": ("ADT^A01", f"PV1|1|I{'|' * 17}S{{}}{'|' * 25}{time}"),
+        "Document D{}": (
+            "MDM^T02",
+            f"TXA|1|DS|TX|{time}||{time}||||||D{{}}|||||AU",
+            "OBX|1|TX|DS||She is well.||||||F",
+        ),
+    }
+    wrong, right = await first_result(way), await first_result(way)
+    for label, (kind, *segments) in segments_by_label.items():
+        for sent, number in ((wrong, wrong.number), (right, right.number), (right, wrong.number)):
+            assert await way.open_items() == [], label
+            inputs.next_second(world)
+            person = replace(world.person(sent.patient), institution=NORTH)
+            numbered_segments = [segment.format(number) for segment in segments]
+            demographics = f"{sent.family}^{sent.patient}||{sent.born.replace('-', '')}"
+            message = inputs.hl7_message(
+                world, person, kind, f"R{next(_numbers)}", numbered_segments, demographics=demographics
+            )
+            await inputs.send_message(way.member, message)
+            await world.settle()
+            await world.network.pause(2)
+        notices = await way.member.command("review", "list")
+        assert [notice["label"] for notice in notices] == [label.format(wrong.number)], (label, notices)
+        await way.member.command("review", "discard", str(notices[0]["id"]), "--reason", "Done")
+
+
 async def an_erased_study_leaves_the_review_queue(way):
     sent, other, world = await first_result(way), await first_result(way), way.world
     for patient in (sent.patient, other.patient):
@@ -424,6 +456,7 @@ RUNS = {
         (a_replayed_file_without_times_does_not_undo_a_later_import, WAYS["Sdk"]),
         (a_report_in_two_charts_opens_a_notice, Hl7),
         (a_report_in_two_charts_opens_a_notice, WAYS["Cda"]),
+        (every_numbered_record_in_two_charts_opens_a_notice, Hl7),
         (an_erased_study_leaves_the_review_queue, WAYS["Dicom"]),
         (a_url_without_times_in_two_charts_opens_a_notice, WAYS["Command"]),
         (an_inline_file_of_over_16_mib_is_stored_like_an_upload, Connector),

@@ -21,9 +21,9 @@ from consilium.database.people import People
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
-from consilium.ingest.matching import care_events, recorded_care, resent_reports
+from consilium.ingest.matching import care_events, recorded_care, resent_records
 from consilium.ingest.matching.arrivals import Deletion
-from consilium.ingest.matching.chart_changes import DeduplicationResult, NumberedReport, UnresolvedChange
+from consilium.ingest.matching.chart_changes import DeduplicationResult, NumberedRecord, UnresolvedChange
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
 from consilium.ingest.matching.exchange_events import VISIT_TYPES
@@ -167,8 +167,8 @@ class ChartJournal:
         self, job: ChartImport, prepared: Prepared, changes: DeduplicationResult
     ) -> None:
         """Store what must survive a crash during the write: review items, care, skipped ids and categories."""
-        if changes.numbered_reports:
-            changes.unresolved += await self._reports_elsewhere(job.patient, changes.numbered_reports)
+        if changes.numbered_records:
+            changes.unresolved += await self._records_elsewhere(job.patient, changes.numbered_records)
         if changes.unresolved:
             await asyncio.to_thread(
                 hold_unresolved, self.database, job.source, job.patient, changes.unresolved
@@ -266,11 +266,12 @@ class ChartJournal:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    async def _reports_elsewhere(
-        self, patient: bytes, reports: Sequence[NumberedReport]
+    async def _records_elsewhere(
+        self, patient: bytes, records: Sequence[NumberedRecord]
     ) -> list[UnresolvedChange]:
-        """Store the chart of some reports, and return a notice for each that another person's chart has too."""
-        names = {f"report {report.start_ms} {report.identifier}": 0 for report in reports}
+        """Store the chart of some records, and return a notice for each that another person's chart has too."""
+        records = resent_records.distinctive(records)
+        names = dict.fromkeys(map(resent_records.placement_name, records), 0)
         placements = await self.database.write_grouped(self._journal.place, patient, names)
         if not (accounts := {placement.identity for placement in placements}):
             return []
@@ -281,11 +282,11 @@ class ChartJournal:
             fingerprinter = Fingerprinter(self._session.wallet.root, account)
             notices += [
                 UnresolvedChange(
-                    patient + account + f"{report.start_ms} {report.identifier}".encode(),
-                    f"Report {report.identifier.partition('|')[2]}",
-                    resent_reports.NOTICE.format(account=account.hex()),
+                    patient + account + resent_records.placement_name(record).encode(),
+                    f"{resent_records.NAMES_BY_KIND[record.kind]} {record.identifier.partition('|')[2]}",
+                    resent_records.NOTICE.format(account=account.hex()),
                 )
-                for report in await asyncio.to_thread(resent_reports.still_in, index, fingerprinter, reports)
+                for record in await asyncio.to_thread(resent_records.still_in, index, fingerprinter, records)
             ]
         return notices
 

@@ -62,3 +62,11 @@ def identifier_pairs(element: Resource) -> set[tuple[str, str]]:
         for identifier in parts(element.get("identifier"))
     }
     return {(system, value) for system, value in pairs if value}
+
+
+def ledger_id_in(reference: str) -> bytes:
+    """Return the id in a reference as bytes, without its version, or empty bytes if it is not hexadecimal."""
+    try:
+        return bytes.fromhex(reference.partition("/_history/")[0].rpartition("/")[2])
+    except ValueError:
+        return b""

@@ -53,12 +53,9 @@ def order_name_of(item: Item) -> str:
 def named_orders(reading: Reading, entry: Entry) -> Iterator[RecordLine]:
     """Yield the orders in the chart that a result names by their ledger ids."""
     for link in (link for result in reading.answering(entry) for link in orders.order_links(result.resource)):
-        _, is_order, order_id = text(link.get("reference")).partition("ServiceRequest/")
-        try:
-            if is_order and (line := reading.lines.get(bytes.fromhex(order_id.partition("/")[0]))):
-                yield line
-        except ValueError:
-            continue
+        reference = text(link.get("reference"))
+        if "ServiceRequest/" in reference and (line := reading.lines.get(orders.ledger_id_in(reference))):
+            yield line
 
 
 class Delivery:

@@ -6,7 +6,8 @@ wait resumes, so the sequence of the two does not matter. The functions here blo
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -85,7 +86,7 @@ def _with_tasks(transaction: DatabaseTransaction, reading: Reading, order: Follo
         new_outputs = [output for output in outputs_of(task.resource) if output not in order.outputs]
         order = replace(order, outputs=(*order.outputs, *new_outputs)[-OUTPUTS_MAX:])
         for output in new_outputs:
-            if len(record_id := _ledger_id(output)) == len(task.record):
+            if len(record_id := orders.ledger_id_in(output)) == len(task.record):
                 check = inbox.Check(reading.patient, f"output {record_id.hex()}", now_ms, record=record_id)
                 inbox.queue_check(transaction, check)
     return order
@@ -149,21 +150,13 @@ def _report_cancellation(
 ) -> None:
     """Add a cancelled test and its reason to the order's item. An item holds records of one category."""
     line, resource, audience = reading.lines[entry.record], entry.resource, reading.audience
-    reasons = [
-        *(text(resource.get(name)) for name in ("valueString", "conclusion")),
-        *(
-            display.concept_text(resource.get(name))
-            for name in ("valueCodeableConcept", "dataAbsentReason", "statusReason")
-        ),
-        *(text(note.get("text")) for note in parts(resource.get("note"))),
-    ]
     due_item = inbox.find(transaction, order.patient, following.due_name(order.name))
     order_part = due_item.parts[0] if due_item and entry.type == "Task" else None
     part = inbox.Part(
         (order_part.title if order_part else title_of(resource)[: notices.TEXT_CHARS_MAX]) or entry.type,
         entry.record,
         entry.type,
-        display.join(reasons)[:REASON_CHARS_MAX],
+        _cancellation_reason(resource),
         line.anchored_ms,
         is_sensitive=line.compartment not in reading.general or bool(order_part and order.is_sensitive),
         title_record=order_part.record if order_part else b"",
@@ -185,13 +178,18 @@ def _report_cancellation(
         inbox.change(transaction, item.patient, item.name, (*known.parts, part)[-ANSWERS_MAX:], now_ms)
 
 
+def _cancellation_reason(resource: Mapping[str, Any]) -> str:
+    reasons = [
+        *(text(resource.get(name)) for name in ("valueString", "conclusion")),
+        *(
+            display.concept_text(resource.get(name))
+            for name in ("valueCodeableConcept", "dataAbsentReason", "statusReason")
+        ),
+        *(text(note.get("text")) for note in parts(resource.get("note"))),
+    ]
+    return display.join(reasons)[:REASON_CHARS_MAX]
+
+
 def _is_performed_by(institution: bytes, order: Follower) -> bool:
     """Return whether an institution has referred to itself, or has ordered a test without naming anybody else."""
     return institution in order.performers or (order.reason == "order" and not order.performers)
-
-
-def _ledger_id(reference: str) -> bytes:
-    try:
-        return bytes.fromhex(reference.rpartition("/")[2])
-    except ValueError:
-        return b""

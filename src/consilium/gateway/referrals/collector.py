@@ -158,7 +158,7 @@ class Collector:
         if await self._is_member_reinstated(event):
             findings = await self._unsettled_with(event.subjects[0])
         else:
-            findings = await self._findings_in(entry, early_answers)
+            findings, early_answers = await self._findings_in(event)
         if early_answers:
             return _Findings(findings, False, early_answers, event.subjects[0], event.time_ms)
         return _Findings(findings, event.kind in _ACCESS_KINDS) if findings else None
@@ -191,9 +191,8 @@ class Collector:
             found += unsettled
         return [(referral, ()) for referral in found]
 
-    async def _findings_in(self, entry: EventAt, early_answers: list[bytes]) -> list[_Finding]:
-        """Return the referrals that an event concerns, each with its new records, and add to `early_answers`."""
-        event = entry.event
+    async def _findings_in(self, event: Event) -> tuple[list[_Finding], list[bytes]]:
+        """Return an event's referrals with their new records, and the answers that preceded a new order."""
         is_completion = event.kind == records.COMPLETED.name
         patient = event.subjects[0]
         # An answer or a lifted block in a merged or linked account also concerns this one.
@@ -201,9 +200,9 @@ class Collector:
         known = await self._database.query(self._known, sorted(accounts))
         if event.kind == corrections.CORRECTED.name:
             outdated_id = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX).outdated
-            return [(referral, ()) for referral in known if outdated_id in referral.records]
+            return [(referral, ()) for referral in known if outdated_id in referral.records], []
         if not is_completion:
-            return [(referral, ()) for referral in known]
+            return [(referral, ()) for referral in known], []
         # A notice can arrive before its record's block, and an unread request or Task can name one of these records.
         findings: list[_Finding] = [
             (referral, ())
@@ -215,7 +214,8 @@ class Collector:
             )
         ]
         if event.subjects[1] != self._institution.identity:
-            return findings
+            return findings, []
+        early_answers: list[bytes] = []
         completion = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
         async for content, earlier_id in self._candidates(patient, completion, known, event.time_ms):
             if content.resource["resourceType"] == "ServiceRequest":
@@ -228,7 +228,7 @@ class Collector:
                 findings += [(referral, (content.record,)) for referral in owners]
             elif content.resource["resourceType"] == "Task":
                 findings += await self._answered_early(patient, content)
-        return findings
+        return findings, early_answers
 
     async def _candidates(
         self, patient: bytes, completion: records.Completed, known: list[Referral], time_ms: int

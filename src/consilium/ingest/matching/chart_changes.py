@@ -21,11 +21,14 @@ class RecordCopy(NamedTuple):
     status: str = ""
 
 
-class NumberedReport(NamedTuple):
-    """A converted report's identifier as a search token, and the start of its clinical time."""
+class NumberedRecord(NamedTuple):
+    """A converted record's identifier as a search token, the start of its clinical time, and its sender's key."""
 
+    record: bytes
+    kind: str
     identifier: str
     start_ms: int
+    key: str
 
 
 class UnresolvedChange(NamedTuple):
@@ -53,7 +56,7 @@ class DeduplicationResult:
         history: The earlier versions of each new version.
         same: Maps a skipped payload's id to the existing record.
         about_patient: The URLs of the resources that name their patient, with their `meta.lastUpdated` or 0.
-        numbered_reports: The reports from HL7 v2 and C-CDA that have their sender's number and a time.
+        numbered_records: The records from HL7 v2 and C-CDA that have their sender's number and a time.
         restored: The number of known resources that are recorded again, because no node has their envelopes.
         moved: The number of resources that were withdrawn from another patient's chart.
         unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
@@ -74,7 +77,7 @@ class DeduplicationResult:
     history: dict[bytes, Versions] = field(default_factory=dict)
     same: dict[bytes, bytes] = field(default_factory=dict)
     about_patient: dict[str, int] = field(default_factory=dict)
-    numbered_reports: list[NumberedReport] = field(default_factory=list)
+    numbered_records: list[NumberedRecord] = field(default_factory=list)
     duplicates: int = 0
     older: int = 0
     erased: int = 0

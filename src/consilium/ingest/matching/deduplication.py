@@ -23,7 +23,7 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.results.ranking import RESULT_TYPES
 from consilium.formats.us_core.vital_signs import DIASTOLIC, PANEL
-from consilium.ingest.matching import moved_copies, order_status, resent_reports, retimed_corrections
+from consilium.ingest.matching import moved_copies, order_status, resent_records, retimed_corrections
 from consilium.ingest.matching.arrivals import (
     UNVERSIONED,
     Arrival,
@@ -500,7 +500,7 @@ class RecordDeduplicator:
 
     def _add(self, arrival: Arrival, versions: Versions) -> None:
         changes, fingerprint = self._changes, arrival.new
-        changes.numbered_reports += resent_reports.numbered_reports(arrival)
+        changes.numbered_records += resent_records.numbered_records(arrival)
         if (previous_version := retimed_corrections.last_stated(versions)) is not None:
             fingerprint = fingerprint._replace(lacks_original=previous_version.lacks_original)
         if versions and not fingerprint.alias:

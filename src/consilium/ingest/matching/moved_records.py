@@ -39,8 +39,10 @@ def drop_returning(changes: DeduplicationResult, index: RecordIndex) -> None:
     if not moved_references:
         return
     changes.older += changes.drop(returning_ids)
-    if all(new.kind != "DiagnosticReport" for new in changes.fingerprints):
-        changes.numbered_reports.clear()  # Only the chart that received the moved report has it.
+    # Only the chart that received a moved record has it.
+    changes.numbered_records = [
+        numbered for numbered in changes.numbered_records if numbered.record not in returning_ids
+    ]
     needed_sources = {
         new.source for new in changes.fingerprints if not new.is_original and new.kind != "Patient"
     }

@@ -1,6 +1,6 @@
 """The flags and statuses of public interface guides leave no critical result silent, and end no order too early.
 
-The values are model-labelled facts from these sources. Only the last one is a laboratory's own guide.
+The values are model-labelled facts from these sources. Only the last one is a laboratory's own guide (ADR 228).
 
 - Labcorp's interface, as described in `MedLabResult.cs` and `MedLab.cs`: github.com/OpenDental/opendental
 - Elation Health's guide for laboratories: help.elationhealth.com/articles/hl7/oru-lab-obx and oru-lab-obr

@@ -1,0 +1,81 @@
+"""Notice a converted record that its sender has filed under two patients.
+
+For example, a laboratory sends report F17 for Eva, sees its mistake, and sends F17 again for Ada without retracting it.
+Senders reuse their numbers, so the importer withdraws nothing, and tells a reviewer if the times agree too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.formats.fhir.values import parts, text
+from consilium.ingest.matching.arrivals import Arrival
+from consilium.ingest.matching.chart_changes import NumberedRecord
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
+from consilium.ingest.matching.record_index import RecordIndex
+
+NOTICE: Final = (
+    "The chart of account {account} has a record with the same number and time. Ask the sender which patient is "
+    "right, and withdraw the other copy with its parts."
+)
+_REPORT_NAMES: Final = {
+    "DiagnosticReport": "Report",
+    "Composition": "Document",
+    "DocumentReference": "Document",
+}
+NAMES_BY_KIND: Final = _REPORT_NAMES | {
+    "Encounter": "Visit",
+    "Immunization": "Vaccination",
+    "MedicationAdministration": "Administration",
+    "MedicationDispense": "Dispensation",
+    "MedicationRequest": "Order",
+    "Procedure": "Procedure",
+    "ServiceRequest": "Order",
+}
+
+
+def numbered_records(arrival: Arrival) -> list[NumberedRecord]:
+    """Return each number of a converted record that has a time."""
+    new = arrival.new
+    if new.kind not in NAMES_BY_KIND or not new.source or new.is_original or new.stage is Stage.RETRACTED:
+        return []
+    if (start_ms := new.period[0]) is None:
+        return []
+    resource = arrival.resource
+    # A fingerprint lacks a document's `masterIdentifier`, but its key derives from that.
+    key = arrival.version.key if "masterIdentifier" in resource else ""
+    return [
+        NumberedRecord(new.record, new.kind, f"{text(identifier.get('system'))}|{number}", start_ms, key)
+        for identifier in (*parts(resource.get("masterIdentifier")), *parts(resource.get("identifier")))
+        if (number := text(identifier.get("value")))
+    ]
+
+
+def distinctive(records: Sequence[NumberedRecord]) -> list[NumberedRecord]:
+    """Leave out a C-CDA document's other entries, because some systems give them the same ids for every patient."""
+    has_document = any(record.kind == "Composition" for record in records)
+    return [record for record in records if record.kind in _REPORT_NAMES or not has_document]
+
+
+def placement_name(record: NumberedRecord) -> str:
+    """Return the name under which the journal remembers a record's charts."""
+    return f"{NAMES_BY_KIND[record.kind].lower()} {record.start_ms} {record.identifier}"
+
+
+def still_in(
+    index: RecordIndex, fingerprinter: Fingerprinter, records: Sequence[NumberedRecord]
+) -> list[NumberedRecord]:
+    """Return one number for each of these records that a chart has not withdrawn."""
+
+    def is_same(record: NumberedRecord, stored: RecordFingerprint) -> bool:
+        return (record.kind, record.start_ms) == (stored.kind, stored.period[0]) and (
+            fingerprinter.mark("identifier", f"{record.kind} {record.identifier}") in stored.identifiers
+            or bool(record.key and fingerprinter.mark("key", record.key) == stored.key)
+        )
+
+    found = []
+    for *_, newest in filter(None, index.resources):
+        if newest.kind in NAMES_BY_KIND and not newest.withdrawal and newest.stage is not Stage.RETRACTED:
+            found += [record for record in records if is_same(record, newest)][:1]
+    return found
