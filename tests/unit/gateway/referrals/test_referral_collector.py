@@ -104,7 +104,7 @@ async def test_a_lifted_block_wakes_the_referrals_of_the_patients_other_account(
     entry = EventAt(Cursor(1, 0), SimpleNamespace(kind=consent.REVOKED.name, subjects=[BEN]))
     with database.read() as transaction:
         referral = referrals.current(transaction, referral)
-    assert await collector._findings_in(entry, []) == [(referral, ())]
+    assert await collector._findings_in(entry.event) == ([(referral, ())], [])
 
 
 async def test_an_undone_merge_wakes_the_referrals_of_both_accounts(database, monkeypatch):
