@@ -15,9 +15,12 @@ function withChecksum(tag: Uint8Array, recordId: string): string {
 /** Returns the id that a large record's listing has, if there is one. */
 export const listingId = (recordId: string): string => withChecksum(LISTING, recordId);
 
+/** Returns whether an id is that of a content record. */
+export const isContent = (recordId: string): boolean => recordId === withChecksum(CONTENT, recordId);
+
 /** Returns whether an id is that of a listing or a content record, which belong to another record. */
-export const isPart = (recordId: string): boolean => recordId === listingId(recordId) || recordId === withChecksum(CONTENT, recordId);
+export const isPart = (recordId: string): boolean => recordId === listingId(recordId) || isContent(recordId);
 
 /** Returns the content records that a record's text names. */
 export const contentIdsIn = (text: string): string[] =>
-  [...text.matchAll(/urn:consilium:content:([0-9a-f]{32})/g)].map(([, recordId]) => recordId).filter(isPart);
+  [...text.matchAll(/urn:consilium:content:([0-9a-f]{32})/g)].map(([, recordId]) => recordId).filter(isContent);

@@ -4,7 +4,7 @@ import { fromHex, join, packed } from "../msgpack.js";
 import { stateKey } from "./codec.js";
 import { eventsOfAll, pastEvents } from "./events.js";
 import { tagged } from "./hash.js";
-import { partsToErase } from "./record-parts.ts";
+import { familyOf } from "./record-parts.ts";
 import { require } from "./refused.js";
 import { newId } from "./session.js";
 
@@ -21,8 +21,11 @@ const RECIPIENTS_MAX = 10_000;
 export async function erase(session, { records = null, compartment = null, patient = session.identity, basis = "consent-withdrawn" } = {}) {
   const epoch = compartment === null ? null : (await session.state("compartment", compartment)).epoch;
   const request = (recordIds) => session.act("erasure.request", { erasure: newId(), patient, records: recordIds, compartment, epoch, basis });
-  const parts = records && (await partsToErase(session, patient, records));
-  const recordIds = records && [...records, ...parts.included];
+  const family = records && (await familyOf(session, patient, records));
+  const selection = family?.select("erase");
+  const laterIds = new Set([...(family?.chart.lines.values() ?? [])].map((line) => line.later)); // The ledger adds these.
+  const parts = records && { keptFiles: selection.left.filter((id) => !laterIds.has(id)), unreadRecords: selection.unread };
+  const recordIds = records && [...records, ...selection.taken.filter((id) => !laterIds.has(id) && !family.versions.includes(id))];
   // The named records go last, so that an interrupted erasure can still find their parts.
   while (recordIds?.length > RECORDS_MAX) await request(recordIds.splice(RECORDS_MAX, RECORDS_MAX));
   const { results: [verdict] } = await request(recordIds);

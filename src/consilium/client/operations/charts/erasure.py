@@ -15,7 +15,7 @@ import msgspec
 from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import chain_from, counterpart
 from consilium.client.operations.charts.charts import person_of
-from consilium.client.operations.charts.parts import ErasureParts, parts_of, parts_to_erase
+from consilium.client.operations.charts.parts import family_of
 from consilium.client.operations.charts.patient_data import merged_accounts_of
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
@@ -125,13 +125,15 @@ async def request(
         epoch=epoch,
         basis=basis,
     )
-    parts = ErasureParts([])
+    kept_ids = unread_ids = ()
     if body.records:
-        if keeps_binaries:
-            parts = ErasureParts(await parts_of(session, body.patient, body.records, with_binaries=False))
-        else:
-            parts = await parts_to_erase(session, body.patient, body.records)
-        body = await _with_parts(session, body, body.records + parts.included)
+        family = await family_of(session, body.patient, body.records, only_content=keeps_binaries)
+        selection = family.select("replace" if keeps_binaries else "erase")
+        later_ids = {line.later for line in family.chart.lines.values()}  # The ledger adds these.
+        part_ids = sorted(selection.taken - family.versions - later_ids)
+        kept_ids = tuple(sorted(selection.left - later_ids))
+        unread_ids = () if keeps_binaries else tuple(sorted(selection.unread))
+        body = await _with_parts(session, body, body.records + part_ids)
     for further_erasure_id, first_record_id in (
         await _further_chains(session, body.erasure, body.patient, body.records)
     ).items():
@@ -150,7 +152,7 @@ async def request(
     result = ErasureResult(
         _verdict(await session.submit([operation("erasure.request", body)], certified=True))
     )
-    result.kept_files, result.unread_records = parts.kept_files, parts.unread_records
+    result.kept_files, result.unread_records = kept_ids, unread_ids
     if person is not None and session.identity not in person.unreached:
         result.linked_accounts = tuple(person.accounts[1:])
     if merges is not None:

@@ -37,7 +37,7 @@ from consilium.client.operations.charts import (
     patient_data,
 )
 from consilium.client.operations.charts.export_verification import statuses_of
-from consilium.client.operations.charts.parts import parts_of
+from consilium.client.operations.charts.parts import family_of
 from consilium.client.operations.network.history import ConsentLine, consents_of, in_parts, records_of
 from consilium.client.operations.records.records import class_map_from, general_compartment
 from consilium.client.rpc.disclosure_log import DataItem, json_value
@@ -271,7 +271,8 @@ class _Exporter:
                 raise Refused(
                     "cli.bad_value", f"record {unknown_ids[0].hex()} is not among those that you can export"
                 )
-            included_ids &= {*selected_ids, *await parts_of(self._session, self._patient, selected_ids)}
+            family = await family_of(self._session, self._patient, selected_ids)
+            included_ids &= {*selected_ids, *family.select("export").taken - family.versions}
         unvisited = list(included_ids)
         while unvisited:
             line = lines_by_record[unvisited.pop()]

@@ -1,0 +1,141 @@
+// Defines what belongs to a record, and which parts each action takes. It is the twin of `client/operations/charts/family.py`, which explains the rules.
+
+import { isContent, listingId } from "./content-ids.ts";
+import type { ChartLinks } from "./record-links.ts";
+
+type Kind = "results" | "files" | "content" | "originals";
+type Rules = Record<Kind, "all" | "own" | "unshared" | "none">;
+type Part = { kind: Kind; recordIds: string[]; isOwn: boolean };
+export type Selection = Record<"taken" | "left" | "unread", string[]> & { shared: Record<string, string[]> };
+
+export const PARTS_BY_ACTION = {
+  erase: { results: "unshared", files: "unshared", content: "unshared", originals: "own" },
+  withhold: { results: "all", files: "all", content: "all", originals: "all" },
+  relabel: { results: "own", files: "own", content: "own", originals: "own" },
+  move: { results: "own", files: "own", content: "own", originals: "unshared" },
+  export: { results: "own", files: "own", content: "own", originals: "unshared" },
+  replace: { results: "none", files: "none", content: "unshared", originals: "none" },
+} satisfies Record<string, Rules>;
+export type Action = keyof typeof PARTS_BY_ACTION;
+
+const CONTEXT_TYPES = new Set("Coverage Device Encounter Location Medication Organization Patient Practitioner PractitionerRole RelatedPerson Specimen".split(" "));
+
+function append<Value>(lists: Map<string, Value[]>, key: string, value: Value): void {
+  if (!lists.get(key)?.push(value)) lists.set(key, [value]);
+}
+
+/** Some records with everything that belongs to them. Every list of ids is sorted, and has only living records. */
+export class Family {
+  readonly chart: ChartLinks;
+  readonly versions: string[];
+  readonly results: string[];
+  readonly files: string[];
+  readonly content: string[];
+  readonly originals: string[];
+  readonly shared: Selection["shared"];
+  readonly isComplete: boolean;
+  readonly #namedIds: Set<string>;
+  readonly #unreadIds: Set<string>;
+  readonly #parts = new Map<string, Part[]>();
+  readonly #userIds = new Map<string, string[]>();
+
+  constructor(chart: ChartLinks, recordIds: string[]) {
+    [this.chart, this.#namedIds, this.#unreadIds] = [chart, chart.versions(recordIds), new Set(chart.unreadIds())];
+    for (const recordId of chart.links.keys()) this.#link(recordId);
+    const unreadAuthors = new Set([...this.#unreadIds].map((id) => chart.line(id).author));
+    const checkedIds = [...this.#namedIds].filter((id) => !unreadAuthors.has(chart.line(id).author));
+    this.isComplete = checkedIds.length === this.#namedIds.size;
+    for (const id of checkedIds) if (!chart.livingIds.has(id) && !chart.links.has(id)) this.#addOrphans(id);
+    const [memberIds, parts] = this.#reach(PARTS_BY_ACTION.withhold, new Set());
+    const ofKind = (kind: Kind) => this.#idsOf(parts.filter((part) => part.kind === kind));
+    [this.versions, this.results, this.files, this.originals] = [this.#living(this.#namedIds), ofKind("results"), ofKind("files"), ofKind("originals")];
+    this.content = this.#living([...ofKind("content"), ...this.#listings(memberIds)]);
+    this.shared = this.#sharers(parts, memberIds);
+  }
+
+  /** Returns what an action takes and leaves, the other records that share those parts, and the records that could not be read. */
+  select(action: Action): Selection {
+    const [rules, leftParts] = [PARTS_BY_ACTION[action], new Set<Part>()];
+    for (;;) {
+      const [takenIds, parts] = this.#reach(rules, leftParts);
+      const newlyLeft = parts.filter((part) => !leftParts.has(part) && this.#isLeft(part, rules, takenIds));
+      for (const part of newlyLeft) leftParts.add(part);
+      if (newlyLeft.length) continue; // A part that is left may in turn need other parts.
+      return {
+        taken: this.#living([...takenIds, ...this.#listings(takenIds)]),
+        left: this.#idsOf(parts).filter((id) => !takenIds.has(id)),
+        shared: this.#sharers(parts, takenIds),
+        unread: this.#living(takenIds).filter((id) => this.#hasUnknownParts(id)),
+      };
+    }
+  }
+
+  #link(recordId: string): void {
+    const { chart } = this;
+    const links = chart.links.get(recordId)!;
+    const use = (kind: Kind | null, targetIds: string[]) => {
+      const partIds = [...chart.versions(targetIds)];
+      for (const partId of partIds) append(this.#userIds, partId, recordId);
+      const isOwn = chart.byAuthorOf(recordId, chart.versions(partIds.slice(0, 1))).filter((id) => !this.#unreadIds.has(id)).length === partIds.length;
+      if (kind && partIds.length) append(this.#parts, recordId, { kind, recordIds: partIds, isOwn });
+    };
+    for (const name of links.results) use("results", chart.targets(recordId, name));
+    for (const url of links.attachments) use("files", chart.files(recordId, url));
+    for (const contentId of links.contentIds) use("content", chart.byAuthorOf(recordId, [contentId]));
+    for (const url of links.mentions) use(null, chart.files(recordId, url));
+    const original = this.#original(recordId);
+    for (const convertedId of chart.byAuthorOf(recordId, links.converted.flatMap((name) => chart.targets(recordId, name)))) {
+      append(this.#parts, convertedId, original);
+      if (!CONTEXT_TYPES.has(chart.typeOf(convertedId))) append(this.#userIds, recordId, convertedId);
+    }
+  }
+
+  /** Adds what an earlier erasure left of a record whose own links are gone. */
+  #addOrphans(erasedId: string): void {
+    const { chart } = this;
+    const erased = chart.line(erasedId);
+    for (const { record, compartment, bundle, recordedMs } of chart.byAuthorOf(erasedId, chart.livingIds).map(chart.line)) {
+      if (isContent(record) && !this.#userIds.has(record)) {
+        if (compartment === erased.compartment && recordedMs <= erased.recordedMs) append(this.#parts, erasedId, { kind: "content", recordIds: [record], isOwn: true });
+      } else if (bundle === erased.bundle && chart.links.get(record)?.converted.some((name) => !chart.targets(record, name).length)) {
+        append(this.#parts, erasedId, this.#original(record));
+      }
+    }
+  }
+
+  #reach(rules: Rules, leftParts: Set<Part>): [Set<string>, Part[]] {
+    const [reachedIds, parts] = [new Set(this.#namedIds), new Set<Part>()];
+    for (const recordId of reachedIds) {
+      for (const part of this.#parts.get(recordId)?.filter(({ kind }) => rules[kind] !== "none") ?? []) {
+        parts.add(part);
+        if (!leftParts.has(part)) for (const partId of part.recordIds) reachedIds.add(partId);
+      }
+    }
+    return [reachedIds, [...parts]];
+  }
+
+  #isLeft(part: Part, rules: Rules, takenIds: Set<string>): boolean {
+    if (rules[part.kind] === "all" || (rules[part.kind] === "own" && part.isOwn)) return false;
+    if (!part.isOwn || Object.keys(this.#sharers([part], takenIds)).length) return true;
+    // Other authors learn a file's id when it is anchored.
+    const couldNeed = (unreadId: string) => part.recordIds.map(this.chart.line).some(({ author, recordedMs }) =>
+      this.chart.line(unreadId).author === author || (part.kind === "files" && this.chart.line(unreadId).recordedMs >= recordedMs));
+    return ["results", "files"].includes(part.kind) && [...this.#unreadIds].some((id) => !takenIds.has(id) && couldNeed(id));
+  }
+
+  #sharers(parts: Part[], memberIds: Set<string>): Selection["shared"] {
+    const sharers = this.#idsOf(parts).map((id) => [id, this.#living(this.#userIds.get(id) ?? []).filter((userId) => !memberIds.has(userId))] as const);
+    return Object.fromEntries(sharers.filter(([, userIds]) => userIds.length));
+  }
+
+  #hasUnknownParts(recordId: string): boolean {
+    const links = this.chart.links.get(recordId);
+    if (!links) return this.#unreadIds.has(recordId);
+    return [...links.attachments, ...links.results].some((name) => !this.chart.targets(recordId, name).length) && this.chart.byAuthorOf(recordId, this.#unreadIds).length > 0;
+  }
+
+  #original = (recordId: string): Part => ({ kind: "originals", recordIds: [...this.chart.versions([recordId])], isOwn: true });
+  #living = (ids: Iterable<string>): string[] => [...new Set(ids)].filter((id) => this.chart.livingIds.has(id)).toSorted();
+  #idsOf = (parts: Part[]): string[] => this.#living(parts.flatMap((part) => part.recordIds)).filter((id) => !this.#namedIds.has(id));
+  #listings = (ids: Set<string>): string[] => [...ids].flatMap((id) => this.chart.byAuthorOf(id, [listingId(id)]));
+}

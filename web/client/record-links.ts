@@ -1,0 +1,100 @@
+// What each record names as its parts, and which records those names mean. It is the twin of `client/operations/charts/record_links.py`.
+
+import type { Line } from "./chart.js";
+import { contentIdsIn, isPart } from "./content-ids.ts";
+
+const ORIGINAL_TITLE = "The original of records that were made from it";
+const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
+const NARRATIVE_URL = /(?<=(?:src|href)=["'])[^"']+/g;
+
+export type Header = Record<"resource_type" | "resource_id" | "full_url", string>;
+export type Links = { header: Header } & Record<"attachments" | "mentions" | "results" | "converted" | "contentIds", string[]>;
+
+/** Returns the strings that these keys have anywhere in a JSON value. */
+function texts(value: unknown, ...keys: string[]): string[] {
+  const [found, unvisited] = [[] as string[], [value]];
+  while (unvisited.length) {
+    const element = unvisited.pop();
+    for (const [key, member] of element && typeof element === "object" ? Object.entries(element) : []) {
+      if (typeof member !== "string") unvisited.push(member);
+      else if (keys.includes(key)) found.push(member);
+    }
+  }
+  return found;
+}
+
+function resourceIn(text: string): Record<string, unknown> {
+  try {
+    const value = JSON.parse(text);
+    return (value.resourceType === undefined && value.listing) || value;
+  } catch {
+    return {}; // A file that is not JSON refers to no other record.
+  }
+}
+
+const unversioned = (urls: string[]): string[] => urls.map((url) => url.split("/_history")[0]);
+const fileUrls = (urls: string[]): string[] => unversioned(urls).filter((url) => FILE_URL.test(url));
+
+/** Returns the links of a record, from its own text or from that of its listing. */
+export function linksOf(header: Header, text: string): Links {
+  const [type, resource] = [header.resource_type.replace(/^ListingOf/, ""), resourceIn(text)];
+  const urls = [...texts(resource, "reference", "valueUri", "valueUrl"), ...(texts(resource, "div").join("").match(NARRATIVE_URL) ?? [])];
+  const isOriginal = type === "DocumentReference" && texts(resource.content, "title").includes(ORIGINAL_TITLE);
+  const members = ["DiagnosticReport", "Observation"].includes(type) ? [resource.result, resource.hasMember, resource.media] : [];
+  return {
+    header: { ...header, resource_type: type },
+    attachments: fileUrls(texts(resource, "url")),
+    mentions: isOriginal || ["AuditEvent", "Provenance"].includes(type) ? [] : fileUrls(urls),
+    results: unversioned(texts(members, "reference")),
+    converted: isOriginal ? unversioned(texts(resource.context, "reference")) : [],
+    contentIds: contentIdsIn(text),
+  };
+}
+
+/** A chart's records, including erased ones, and the links of those that have been read. */
+export class ChartLinks {
+  readonly lines: Map<string, Line>;
+  readonly livingIds: Set<string>;
+  readonly links = new Map<string, Links>();
+  readonly #earlierIds: Map<string | null, string>;
+  readonly #idsByName = new Map<string, string[]>();
+
+  constructor(lines: Line[]) {
+    this.lines = new Map(lines.map((line) => [line.record, line]));
+    this.livingIds = new Set(lines.filter((line) => !line.isErased).map((line) => line.record));
+    this.#earlierIds = new Map(lines.map((line) => [line.later, line.record]));
+  }
+
+  line = (recordId: string): Line => this.lines.get(recordId)!;
+  typeOf = (recordId: string): string => this.links.get(recordId)?.header.resource_type ?? "";
+  unreadIds = (): string[] => [...this.livingIds].filter((id) => !this.links.has(id) && !isPart(id));
+  byAuthorOf = (recordId: string, otherIds: Iterable<string>): string[] => [...otherIds].filter((id) => this.lines.get(id)?.author === this.line(recordId).author);
+  files = (recordId: string, url: string): string[] => this.targets(recordId, url).filter((id) => ["Binary", ""].includes(this.typeOf(id)));
+  #baseOf = (recordId: string): string => this.links.get(recordId)!.header.full_url.split("/").slice(0, -2).join("/");
+
+  add(recordId: string, links: Links): void {
+    this.links.set(recordId, links);
+    for (const name of [links.header.full_url, `${links.header.resource_type}/${links.header.resource_id}`]) {
+      const key = this.line(recordId).author + name;
+      if (!this.#idsByName.get(key)?.push(recordId)) this.#idsByName.set(key, [recordId]);
+    }
+  }
+
+  /** Returns these records with their earlier and later versions. */
+  versions(recordIds: Iterable<string>): Set<string> {
+    const versionIds = new Set([...recordIds].filter((id) => this.lines.has(id)));
+    for (const id of versionIds) for (const next of [this.line(id).later, this.#earlierIds.get(id)]) if (next && this.lines.has(next)) versionIds.add(next);
+    return versionIds;
+  }
+
+  /** Returns the records that a name in a record can mean. A sender's names count only for the same author. */
+  targets(recordId: string, name: string): string[] {
+    const ledgerId = /[A-Za-z]\/([0-9a-f]{32})$/.exec(name)?.[1] ?? "";
+    if (this.lines.has(ledgerId)) return [ledgerId];
+    const [{ author, bundle }, base] = [this.line(recordId), this.#baseOf(recordId)];
+    const namedIds = [name, `${base}/${name}`].flatMap((fullName) => this.#idsByName.get(author + fullName) ?? [])
+      .filter((id) => name.includes(":") || !base || ["", base].includes(this.#baseOf(id)));
+    const bundledIds = namedIds.filter((id) => this.line(id).bundle === bundle);
+    return bundledIds.length ? bundledIds : namedIds;
+  }
+}
