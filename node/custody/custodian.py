@@ -17,6 +17,8 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
+import msgspec
+
 from consilium.client.content_ids import is_content
 from consilium.client.crypto import boxes, sharing, wallet_shares
 from consilium.client.crypto.envelope import (
@@ -36,7 +38,7 @@ from consilium.client.crypto.release import (
 )
 from consilium.client.crypto.segments import make_segment_partial
 from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
-from consilium.client.operations.charts.access import release_digest
+from consilium.client.operations.charts.access import REPLACED, release_digest
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Released
 from consilium.client.wallet import Wallet
@@ -58,6 +60,7 @@ from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.release_page import Page, PermittedRecord, decode_position, encode_position
+from consilium.node.custody.replaced_records import ReplacedRecords
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import WALLET, StagedShare
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
@@ -88,6 +91,10 @@ class Ledger(Protocol):
 
     def records_in(self, patient: bytes, compartment: bytes) -> Iterable[bytes]:
         """Return the ids of the records anchored in a compartment, oldest first."""
+        ...
+
+    def erasures_of(self, patient: bytes) -> Iterable[bytes]:
+        """Return the ids of the erasures that were requested in a patient's chart."""
         ...
 
 
@@ -384,6 +391,10 @@ class Custodian:
             conditions = self._conditions(state, decision, verdict, now_ms)
             if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                 continue
+            replaced = ReplacedRecords(self._ledger, state, decision, verdict)
+            if not self._permits_version(record_id, record, replaced, decision, verdict, state, now_ms):
+                last_refusal = Refused("access.not_allowed", REPLACED[1])
+                continue
             partial_decryption = make_partial(
                 self._load_share(record.compartment, record.epoch), head, context
             )
@@ -547,6 +558,7 @@ class Custodian:
             ):
                 raise
             return
+        replaced = ReplacedRecords(self._ledger, state, decision, verdict)
         for position, record_id in enumerate(record_ids, start_position):
             if _is_held_elsewhere(verdict, page.custody_by_epoch):
                 return
@@ -555,7 +567,15 @@ class Custodian:
                 page.examined_count += 1
                 try:
                     has_room = self._add_record(
-                        page, verdict_index, position, record_id, decision, state, now_ms, conditions
+                        page,
+                        verdict_index,
+                        position,
+                        record_id,
+                        decision,
+                        state,
+                        now_ms,
+                        conditions,
+                        replaced,
                     )
                 except Refused as refusal:
                     page.withhold(verdict_index, record_id, refusal)
@@ -573,6 +593,7 @@ class Custodian:
         state: StateReader,
         now_ms: int,
         conditions: dict[bytes, Conditions] | None,
+        replaced: ReplacedRecords,
     ) -> bool:
         """Permit a record if the reader may have it and this custodian holds it. Return False if the page has no space.
 
@@ -592,6 +613,10 @@ class Custodian:
             return True  # A compartment-wide verdict silently omits erased records.
         if is_erased:
             raise Refused("erasure.erased", f"record {record_id.hex()}")
+        if not self._permits_version(record_id, record, replaced, decision, verdict, state, now_ms):
+            if verdict.records is None:
+                return True
+            raise Refused(*REPLACED)
         needs_header = bool(page.only.types) or conditions is not None
         if self._chunked_vault is not None and not needs_header and not page.needs_envelope(record_id):
             # The size shows that the vault has not erased the record, and gives every custodian the same pages.
@@ -615,6 +640,29 @@ class Custodian:
             if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                 return True
         return page.permit(PermittedRecord(record_id, position, record, envelope), len(envelope), state)
+
+    def _permits_version(
+        self,
+        record_id: bytes,
+        record: records.Record,
+        replaced: ReplacedRecords,
+        decision: Decision,
+        verdict: Verdict,
+        state: StateReader,
+        now_ms: int,
+    ) -> bool:
+        """Return False if the author has withdrawn a record, or restricted it to a category that the reader lacks."""
+        further_ids = replaced.further_compartments(record_id, record)
+        if not further_ids:
+            return further_ids is not None
+        verdict = msgspec.structs.replace(verdict, also=[*verdict.also, *further_ids])
+        if not access.permits_record(state, decision, verdict, now_ms, None, None):
+            return False
+        if (conditions := self._conditions(state, decision, verdict, now_ms)) is None:
+            return True
+        context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
+        head, _ = self._read_head(record)
+        return self._permits(record, head, context, decision, verdict, state, now_ms, conditions)
 
     def _read_envelope(self, record_id: bytes, digest: bytes, bytes_max: int) -> bytes:
         """Read a whole envelope. Raises Refused `vault.oversized` if it must be streamed, and the vault's errors."""

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from consilium.contracts.erasure.erasure_types import REQUESTED
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.block import Header
@@ -23,10 +24,11 @@ LISTINGS_CACHED_MAX: Final = 16
 
 
 class _Listing(NamedTuple):
-    """A patient's record ids by compartment, from the events up to `cursor`."""
+    """A patient's record ids by compartment and her erasures' ids, from the events up to `cursor`."""
 
     cursor: Place
     records: Mapping[bytes, Sequence[bytes]]
+    erasures: Sequence[bytes] = ()
 
 
 class LedgerReader:
@@ -77,10 +79,15 @@ class LedgerReader:
             yield from self._index.in_compartment(compartment)
         yield from self._listing(patient, cursor).records.get(compartment, ())
 
+    def erasures_of(self, patient: bytes) -> Sequence[bytes]:
+        """Return the ids of the erasures that were requested in a chart, after the snapshot if the chain has one."""
+        start = Place(self._store.base, EVENT_INDEX_LAST) if self._store.base else Place(-1, -1)
+        return self._listing(patient, start).erasures
+
     def _listing(self, patient: bytes, start: Place) -> _Listing:
         """Return a patient's records after `start`, and read only the events that no recent call has read."""
         with self._listings_lock:
-            cursor, known_ids = self._listings.get((patient, start)) or _Listing(start, {})
+            cursor, known_ids, erasure_ids = self._listings.get((patient, start)) or _Listing(start, {})
         new_ids: dict[bytes, list[bytes]] = {}
         while page := self._store.events_of(patient, cursor, EVENTS_PAGE):
             cursor = page[-1][0]
@@ -88,7 +95,9 @@ class LedgerReader:
                 if event.kind == records.ANCHORED.name:
                     anchor_event = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
                     new_ids.setdefault(anchor_event.compartment, []).append(anchor_event.record)
+                elif event.kind == REQUESTED.name:
+                    erasure_ids = (*erasure_ids, event.subjects[1])
         grown = {compartment: [*known_ids.get(compartment, ()), *ids] for compartment, ids in new_ids.items()}
         with self._listings_lock:
-            listing = self._listings[patient, start] = _Listing(cursor, {**known_ids, **grown})
+            listing = self._listings[patient, start] = _Listing(cursor, {**known_ids, **grown}, erasure_ids)
         return listing

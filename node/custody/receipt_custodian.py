@@ -127,6 +127,9 @@ class _ProvenState:
             f"a custodian without a node cannot list the records of compartment {compartment.hex()}",
         )
 
+    def erasures_of(self, patient: bytes) -> Iterable[bytes]:
+        return ()  # Receipts cannot list them.
+
 
 class ReceiptCustodian:
     """A custodian that reads the ledger through receipts. `build` creates a `Custodian`, with its own stores, on that

@@ -24,6 +24,7 @@ from consilium.contracts.access import (
     sharing,
     summaries,
     treatment,
+    versions,
 )
 from consilium.contracts.custody import (
     erasure_restoration,
@@ -205,6 +206,7 @@ _NINTH: Final = tuple({contract.name: contract for contract in (*_EIGHTH, segmen
 _CHANGED_IN_TENTH: Final[tuple[Contract, ...]] = (
     provider_rules.TREATMENT,  # only a provider attests, and only the patient, her holder or a custodian witnesses
     provider_rules.CONSENT,  # a protected account's permit names its readers
+    versions.ACCESS,  # an earlier version needs the newest version's categories
     sharing.CONTRACT,  # the members' default for sharing, and each patient's choice
 )
 """The contracts that protocol version 10 changes or adds."""

@@ -17,7 +17,7 @@ of violence or of an adolescent's confidential care.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Annotated, Final, NamedTuple
 
@@ -175,11 +175,18 @@ class Decision(codec.Wire, frozen=True):
 
 
 class _RecordGroup(NamedTuple):
-    """A group of requested records: their compartment and the compartments of their additional categories."""
+    """A group of requested records: their compartment and the compartments of their additional categories.
+
+    `gained` are the further compartments of their newest versions, which the reader needs too.
+    """
 
     compartment: bytes | None
     also: tuple[bytes, ...] = ()
     erased: bool = False
+    gained: tuple[bytes, ...] = ()
+
+
+GainedCompartments = Callable[[bytes, records.Record], tuple[bytes, ...]]
 
 
 class AccessNotice(codec.Wire, frozen=True):
@@ -212,6 +219,11 @@ def decision_key(transaction_id: bytes, operation_index: int) -> bytes:
 
 
 def _request(body: AccessRequest, context: OperationContext) -> Decision:
+    return decide_request(body, context, lambda record_id, record: ())
+
+
+def decide_request(body: AccessRequest, context: OperationContext, gained_by: GainedCompartments) -> Decision:
+    """Execute `access.request`. `gained_by` returns the further compartments that reading a record needs."""
     reader = identity.require(context.state, context.sender)
     if reader.kind == identity.APPLICATION:
         raise Refused("access.not_a_reader", context.sender.hex())
@@ -222,7 +234,7 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
     if reader.kind == identity.GUEST:
         institution = foreign.employer(context.state, context.sender)
     _check_application(body, reader, institution or context.sender, context)
-    records_by_group = _by_compartment(body, context.state)
+    records_by_group = _by_compartment(body, context.state, gained_by)
     if len(records_by_group) > COMPARTMENTS_PER_REQUEST_MAX:
         raise Refused(
             "access.too_many_compartments",
@@ -271,7 +283,9 @@ def _check_application(
         raise Refused("access.bad_application", body.application.hex())
 
 
-def _by_compartment(body: AccessRequest, state: StateReader) -> dict[_RecordGroup, list[bytes] | None]:
+def _by_compartment(
+    body: AccessRequest, state: StateReader, gained_by: GainedCompartments
+) -> dict[_RecordGroup, list[bytes] | None]:
     """Group the request's records by compartment, in request order and without duplicates.
 
     Records that are unknown or not yet visible form a group without a compartment.
@@ -282,7 +296,7 @@ def _by_compartment(body: AccessRequest, state: StateReader) -> dict[_RecordGrou
     for record_id in dict.fromkeys(body.records or []):
         record, is_erased = records.known_record(state, record_id)
         group = (
-            _RecordGroup(record.compartment, tuple(record.also), is_erased)
+            _RecordGroup(record.compartment, tuple(record.also), is_erased, gained_by(record_id, record))
             if record is not None
             else _RecordGroup(None)
         )
@@ -297,7 +311,7 @@ def _verdict(
     weighing: Weighing,
     context: OperationContext,
 ) -> Verdict:
-    compartment_id, extra_compartment_ids, is_erased = group
+    compartment_id, extra_compartment_ids, is_erased, gained_ids = group
     stored_compartment = (
         records.COMPARTMENTS.get(context.state, compartment_id) if compartment_id is not None else None
     )
@@ -319,7 +333,7 @@ def _verdict(
         )
     facts = weighing.facts(stored_compartment.patient)
     questions = _questions(
-        context.state, facts, (compartment_id, *extra_compartment_ids), purpose, context.time_ms
+        context.state, facts, (compartment_id, *extra_compartment_ids, *gained_ids), purpose, context.time_ms
     )
     ruling = weighing.decide_all(questions)
     window_end_ms = context.time_ms + RELEASE_WINDOW_MS
@@ -448,13 +462,14 @@ def permits_record(
     decision: Decision,
     verdict: Verdict,
     time_ms: int,
-    record: RecordFacts,
-    conditions: Mapping[bytes, Conditions],
+    record: RecordFacts | None,
+    conditions: Mapping[bytes, Conditions] | None,
 ) -> bool:
     """Return whether an access verdict that is still valid allows reading this record, given the record's decrypted
     header.
 
     `conditions` are the decrypted consent conditions by digest. A missing condition counts against the reader.
+    Pass None for both if `owed_conditions` returns none.
     """
     return _reevaluate(state, decision, verdict, time_ms, record, conditions).allow
 

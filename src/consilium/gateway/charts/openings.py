@@ -338,7 +338,7 @@ class Opening:
         ]
 
     def _excluded_by_conditions(self, request: Asked, failures: Sequence[reading.Withheld]) -> list[bytes]:
-        """Return the records that the custodians have omitted because the consent has conditions."""
+        """Return the records that the custodians have omitted because of a consent's conditions or a later version."""
         failed_verdicts = {failure.verdict for failure in failures if failure.record is None}
         omitted_ids = self._covered_ids.difference(failure.record for failure in failures)
         conditional_compartments = {
@@ -349,7 +349,7 @@ class Opening:
         return [
             line.record
             for line in self._wanted.lines
-            if line.record in omitted_ids and line.compartment in conditional_compartments
+            if line.record in omitted_ids and (line.later or line.compartment in conditional_compartments)
         ]
 
     def _deny(self, record_ids: Iterable[bytes]) -> None:

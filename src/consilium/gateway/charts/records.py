@@ -50,12 +50,14 @@ from consilium.gateway.charts.openings import (
 )
 from consilium.gateway.charts.overrides import confirm_own_override, hidden_overrides
 from consilium.gateway.charts.scheduled_changes import next_change_ms
+from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.payloads import FHIR_JSON, repair_label
+from consilium.ingest.withdrawn_versions import IN_ERROR
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_unanswered
 
@@ -385,6 +387,11 @@ class ChartReader:
     ) -> ExternalRead | Refused:
         """Read other institutions' records. If the network is unavailable, return the error instead of raising it."""
         lines = [line for line in plan.external_lines if requested_scope.permits(line)]
+        if outdated_ids := [line.record for line in lines if line.later]:
+            # The ledger would deny an earlier version whose current one is closed to the reader.
+            closed_ids = {line.record for line in plan.lines if not requested_scope.permits(line)}
+            current_ids = successors(plan.lines, outdated_ids) if closed_ids else {}
+            lines = [line for line in lines if current_ids.get(line.record) not in closed_ids]
         compartments = sorted(requested_scope.permitted) if needs_decision else []
         if not is_receiving_events and (lines or compartments):
             return Refused("gateway.unreachable", "revocations cannot be detected at present")
@@ -717,7 +724,7 @@ def _chart_records(
         for record_id, successor_id in successor_by_record.items()
         if successor_id is not None
     }
-    bundles = {record_line.record: record_line.bundle for record_line in record_lines}
+    lines_by_id = {record_line.record: record_line for record_line in record_lines}
     chart_records = []
     for record_line in sorted(
         record_lines,
@@ -733,6 +740,9 @@ def _chart_records(
             for version in _version_chain(record_line.record, predecessor_by_record)
             if version in reads_by_id
         ]
+        earlier_id = predecessor_by_record.get(versions[-1])
+        if earlier_id and _is_withdrawal(record_line, lines_by_id[earlier_id], opened_record):
+            versions = list(_version_chain(record_line.record, predecessor_by_record))
         header = opened_record.header.fields
         chart_records.append(
             ChartRecord(
@@ -753,7 +763,7 @@ def _chart_records(
                 notice=opened_record.notice,
                 is_repair=repair_label(opened_record.record) in header.labels,
                 is_patient_supplied=is_patient_supplied(record_line.written),
-                bundles=tuple(bundles[version] for version in versions),
+                bundles=tuple(lines_by_id[version].bundle for version in versions),
                 categories=record_categories(
                     record_line,
                     b"" if opened_record.is_listed else opened_record.payload,
@@ -765,6 +775,14 @@ def _chart_records(
             )
         )
     return chart_records
+
+
+def _is_withdrawal(line: RecordLine, earlier_line: RecordLine, record: Opened) -> bool:
+    """Return whether a version withdraws its record. It keeps the record's id, although custodians refuse the rest."""
+    is_in_same_place = (line.compartment, line.also) == (earlier_line.compartment, earlier_line.also)
+    return is_in_same_place and (
+        IN_ERROR.encode() in record.payload or b'"code": "deleted"' in record.payload
+    )
 
 
 def _file_name(line: RecordLine, record: Opened) -> str:

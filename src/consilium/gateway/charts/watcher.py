@@ -153,7 +153,10 @@ class RevocationWatcher:
             nonlocal cursor
             cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_RECORD_EVENT_NAMES))
             async for notification in cursor.follow():
-                self._charts.mark_outdated(notification.event.subjects[0])
+                # Custodians refuse a moved record from the request for its erasure on. `KINDS` has no room for it.
+                is_erasure = notification.event.kind == erasure_types.REQUESTED.name
+                update = self._charts.close_of if is_erasure else self._charts.mark_outdated
+                update(notification.event.subjects[0])
 
         await periodically(LOST_S, listen, tolerance=Tolerance((Refused,)))  # `_follow` reports a lost node.
 
@@ -211,5 +214,7 @@ class RevocationWatcher:
 
 _GLOBAL_EVENT_NAMES: Final = frozenset(event_kind.name for event_kind in _GLOBAL_EVENTS)
 _UPDATE_EVENT_NAMES: Final = frozenset(event_kind.name for event_kind in _UPDATE_EVENTS)
-_RECORD_EVENT_NAMES: Final = _UPDATE_EVENT_NAMES | {writing.HIDDEN_BY.name, erasure_types.CARRIED.name}
+_RECORD_EVENT_NAMES: Final = _UPDATE_EVENT_NAMES | {
+    event_kind.name for event_kind in (writing.HIDDEN_BY, erasure_types.REQUESTED, erasure_types.CARRIED)
+}
 _log = structlog.get_logger("gateway")

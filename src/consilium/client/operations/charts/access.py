@@ -65,6 +65,10 @@ COPIED_POLL_S: Final = 0.25
 NOT_COPIED: Final = "vault.unknown"
 LOST: Final = (NOT_COPIED, "custodian.no_share")
 """The error codes of a custodian that is working, but lacks a record or its key share."""
+REPLACED: Final = ("custodian.no_share", "its author has since restricted or withdrawn this version")
+"""The code and detail with which a custodian refuses an earlier version. Gateways of release 0.5.0 would take any other
+code for an outage, and hold back the patient's new results.
+"""
 LARGE: Final = "vault.oversized"
 """The error code for a record too large for memory. `files.fetch` streams such records."""
 
@@ -1055,6 +1059,8 @@ def _unreleased_records(
         for record_id in verdict.records:
             reason = reasons_by_record.get(record_id) or verdict_failure
             if record_id in released_ids or (reason is None and verdict.obligations):
+                continue
+            if reason is not None and (reason.refusal.code, reason.refusal.detail) == REPLACED:
                 continue
             if reason is not None:
                 withheld.append(Withheld(index, record_id, reason.refusal))

@@ -1,0 +1,99 @@
+"""Find out whether a record's author has since restricted it, or withdrawn it from the chart.
+
+For example, staff move a letter to the right patient. The ledger then shows a new version that has no content, and the
+author's request to erase the others as recorded in error. That erasure waits 30 days, but other institutions must lose
+the letter now. A record that has no later version stays readable, so that no current record vanishes unannounced.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from consilium.client.content_ids import is_content, is_listing, listing_id
+from consilium.client.continuations import next_chain
+from consilium.contracts.access.access import Decision, Verdict
+from consilium.contracts.access.versions import gained_compartments
+from consilium.contracts.erasure.erasure_types import ERASURES, Erasure
+from consilium.contracts.records.records import Record
+from consilium.contracts.writing.corrections import VERSIONS
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+if TYPE_CHECKING:
+    from consilium.node.custody.custodian import Ledger
+
+
+class ReplacedRecords:
+    """Checks the records of one verdict. Methods block, and a current record costs one lookup."""
+
+    def __init__(self, ledger: Ledger, state: StateReader, decision: Decision, verdict: Verdict) -> None:
+        self._ledger = ledger
+        self._state = state
+        self._reader_ids = (decision.reader, decision.institution)
+        self._patient = verdict.patient or b""
+        self._may_contest = decision.reader == verdict.patient or verdict.basis == "representative"
+        self._newest_ids: dict[bytes, bytes] = {}
+        self._owner_by_listing: dict[bytes, bytes] | None = None
+        self._erasure_by_record: dict[bytes, Erasure] | None = None
+
+    def further_compartments(self, record_id: bytes, record: Record) -> tuple[bytes, ...] | None:
+        """Return the compartments that the reader needs besides the record's own, or None if it is withdrawn."""
+        if is_listing(record_id):
+            record_id = self._owner_of(record_id, record)
+        newest_id = self._newest(record_id)
+        if newest_id == record_id:
+            return None if is_content(record_id) and self._is_withdrawn(record_id, record) else ()
+        if self._is_withdrawn(record_id, record):
+            return None
+        return gained_compartments(self._state, record, newest_id)
+
+    def _newest(self, record_id: bytes) -> bytes:
+        if VERSIONS.get(self._state, record_id) is None:
+            return record_id
+        chain, last_id = {record_id}, record_id
+        while last_id not in self._newest_ids and (version := VERSIONS.get(self._state, last_id)):
+            if (next_id := version.later or next_chain(self._state, last_id, chain)) is None:
+                break
+            chain.add(last_id := next_id)
+        newest_id = self._newest_ids.get(last_id, last_id)
+        self._newest_ids.update(dict.fromkeys(chain, newest_id))
+        return newest_id
+
+    def _owner_of(self, record_id: bytes, record: Record) -> bytes:
+        """Return the large record that a listing describes."""
+        if self._owner_by_listing is None:
+            self._owner_by_listing = {}
+            with suppress(Refused):  # A custodian without a node cannot list a compartment.
+                record_ids = self._ledger.records_in(self._patient, record.compartment)
+                self._owner_by_listing = {
+                    listing: owner_id
+                    for owner_id in record_ids
+                    if (listing := listing_id(owner_id)) != owner_id
+                }
+        return self._owner_by_listing.get(record_id, record_id)
+
+    def _is_withdrawn(self, record_id: bytes, record: Record) -> bool:
+        """Return whether the author wants a record erased as an error. Whoever may contest that still reads it."""
+        if self._may_contest or record.author in self._reader_ids:
+            return False
+        if self._erasure_by_record is None:
+            erasures = (
+                ERASURES.get(self._state, erasure_id)
+                for erasure_id in self._ledger.erasures_of(self._patient)
+            )
+            self._erasure_by_record = {
+                erased_id: erasure
+                for erasure in erasures
+                if erasure is not None and erasure.basis == "recorded-in-error"
+                if erasure.requested_by != self._patient and self._stands(erasure)
+                for erased_id in erasure.records or ()
+            }
+        erasure = self._erasure_by_record.get(record_id)
+        return erasure is not None and erasure.requested_by == record.author
+
+    def _stands(self, erasure: Erasure) -> bool:
+        """Return False if the erasure was stopped, and the author has replaced none of its records."""
+        return erasure.outcome == "pending" or any(
+            self._newest(record_id) != record_id for record_id in erasure.records or ()
+        )
