@@ -99,6 +99,11 @@ ANCHORS_SEEN: Final = b"C"  # -> height:u64 + index:u32: the last indexed event
 TOMBSTONE: Final = b"X"  # digest of an erased envelope:32 -> nothing: it cannot be stored again
 DELETED: Final = b"D"  # prefix of deleted keys -> nothing: their bytes may still be in the store's files
 ERASURE_OWED: Final = b"A"  # erasure:16 -> nothing: this institution has not attested to it yet
+ERASURE_UNFINISHED: Final = b"+"  # erasure:16 -> the parts that it may have left (node.custody.completion)
+ERASURE_WITHHELD: Final = b"-"  # erasure:16 -> nothing: custodians withhold the records of this follow-up
+ERASURES_SCANNED: Final = (
+    b"="  # -> key hash:32 up to which earlier erasures were checked for parts, or "done"
+)
 VAULT_TOTALS: Final = b"S"  # -> envelopes:u64 + their bytes:u64
 LETTER: Final = b"E"  # private data digest:32 -> vault digest:32 + depositor:16 + bytes:u32 + state key
 LETTER_AS: Final = b"I"  # vault digest of private data:32 -> nothing

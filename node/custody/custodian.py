@@ -215,11 +215,13 @@ class Custodian:
         require_current: Callable[[int], None] | None = None,
         received_store: Received | None = None,
         suspect_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
+        is_withheld: Callable[[StateReader, bytes, bytes], bool] = lambda state, record_id, reader: False,
     ) -> None:
         """`require_current` rejects a tip that a quorum has not recently confirmed.
 
         Pass it if possible; without it, the tip's time is compared with the local clock, which must then be
-        correct. `suspect_share` is told the compartment and epoch of a share that may need repair.
+        correct. `suspect_share` is told the compartment and epoch of a share that may need repair. `is_withheld`
+        returns whether a record is the remainder of an erased one, which this reader must not get.
         """
         self._wallet = wallet
         self._chain_id = chain_id
@@ -227,6 +229,7 @@ class Custodian:
         self._shares = shares
         self._received_store = received_store
         self._suspect_share = suspect_share
+        self._is_withheld = is_withheld
         self._envelopes = envelopes
         # Check once, because a runtime protocol check takes longer than reading an envelope.
         self._chunked_vault = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
@@ -652,6 +655,8 @@ class Custodian:
         now_ms: int,
     ) -> bool:
         """Return False if the author has withdrawn a record, or restricted it to a category that the reader lacks."""
+        if self._is_withheld(state, record_id, decision.reader):
+            return False
         further_ids = replaced.further_compartments(record_id, record)
         if not further_ids:
             return further_ids is not None

@@ -18,6 +18,9 @@ from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.ports import InstitutionSubmitter
+from consilium.node.custody.completion import service as completion
+from consilium.node.custody.completion.own_chart import OwnCharts
+from consilium.node.custody.completion.withheld import WithheldParts
 from consilium.node.custody.custodian import Custodian, ShareCache
 from consilium.node.custody.dependencies import DependencyScans
 from consilium.node.custody.durability import Durability
@@ -112,20 +115,36 @@ class Custody:
         self._metrics = metrics
         self._freshness = freshness
         self.lost_erasures = lost_erasures
+        attestations, withheld_parts = PendingErasures(stores.index), WithheldParts(chain, stores.index)
+        self._completion = None
+        if wallet is not None and submitter is not None:
+            own_charts = OwnCharts(wallet, chain, anchors, stores.vault)
+            self._completion = completion.ErasureCompletion(
+                wallet, chain, stores.index, own_charts, attestations, submitter
+            )
+
+        def note_request(erasure_id: bytes) -> None:
+            lost_erasures.requests.note(erasure_id)
+            withheld_parts.note_request(erasure_id)
+
         self._eraser = Eraser(
             institution=institution,
             chain=chain,
             vault=stores.vault,
             shares=stores.shares,
             index=anchors,
-            pending_erasures=PendingErasures(stores.index),
+            pending_erasures=attestations,
             submitter=submitter,
             forget_share=share_cache.forget,
             clear_other_stores=clear_other_stores,
             erase_patient=erase_patient,
             erase_copies=erase_copies,
             keep_receipt=lost_erasures.note_erasure,
-            keep_request=lost_erasures.requests.note,
+            keep_request=note_request,
+            note_parts=lambda erased: None if self._completion is None else self._completion.note(erased),
+            has_parts=lambda erasure_id: (
+                self._completion is not None and self._completion.is_waiting(erasure_id)
+            ),
             save_receipts=lost_erasures.save_receipts,
         )
         self._replicator = Replicator(
@@ -177,6 +196,7 @@ class Custody:
                 require_current=freshness.require,
                 received_store=stores.shares,
                 suspect_share=self._suspect_share,
+                is_withheld=withheld_parts.is_withheld,
             )
             metrics.register_unattested(self.custodian, lambda: self.unattested, clock_ms)
         self._repair: Repair | None = None
@@ -296,6 +316,8 @@ class Custody:
             Service("dependency scans", self.dependencies.run),
             Service("eraser", self._eraser.run, problem=lambda: self._eraser.problem_code),
         ]
+        if self._completion is not None:
+            jobs.append(self._completion.job(lambda: self.current))
         if self._release_reporter is not None:
             jobs += self._release_reporter.jobs()
         if self._repair is not None:

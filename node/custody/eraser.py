@@ -74,7 +74,8 @@ class Eraser:
     summaries. `erase_patient` applies a whole patient's erasure to the institution's database, and `erase_copies`
     applies an erasure of some of a patient's records to it. `keep_receipt` receives the id of each applied erasure, and
     `save_receipts` returns the ids of those whose receipts it cannot save yet. The replicator passes the id of each
-    request to `keep_request`.
+    request to `keep_request`. `note_parts` receives each erasure before anything is deleted, and `has_parts` returns
+    whether parts of its records remain, so that it must not be attested yet.
     """
 
     def __init__(
@@ -94,7 +95,11 @@ class Eraser:
         keep_receipt: Callable[[bytes], object] = lambda erasure_id: None,
         keep_request: Callable[[bytes], object] = lambda erasure_id: None,
         save_receipts: Callable[[], Collection[bytes]] = tuple,
+        note_parts: Callable[[Erased], object] = lambda erasure_event: None,
+        has_parts: Callable[[bytes], bool] = lambda erasure_id: False,
     ) -> None:
+        self._note_parts = note_parts
+        self._has_parts = has_parts
         self._institution = institution
         self._chain = chain
         self._vault = vault
@@ -125,6 +130,7 @@ class Eraser:
     def apply(self, erasure_event: Erased) -> None:
         """Delete everything that an executed erasure names or covers."""
         self._keep_receipt(erasure_event.erasure)
+        self._note_parts(erasure_event)
         digests = list(erasure_event.envelopes)
         if erasure_event.records is None:
             digests += self._erased_digests(erasure_event.patient)
@@ -135,7 +141,7 @@ class Eraser:
         share_count = self._erase_shares(erasure_event)
         erasure = ERASURES.get(self._chain.state, erasure_event.erasure)
         # The database may know a patient for whom this institution holds no record and owes no attestation.
-        concerns_database = self._erase_patient is not None and erasure_event.records is None
+        concerns_database = self._erase_patient is not None
         if erasure is not None and (self._institution in erasure.missing or concerns_database):
             self._pending_erasures.add(erasure_event.erasure)
         _log.info(
@@ -351,7 +357,8 @@ class Eraser:
 
     def _needs_attestation(self, erasure_id: bytes) -> bool:
         erasure_state = ERASURES.get(self._chain.state, erasure_id)
-        return erasure_state is not None and self._institution in erasure_state.missing
+        is_owed = erasure_state is not None and self._institution in erasure_state.missing
+        return is_owed and not self._has_parts(erasure_id)
 
     async def run(self) -> None:
         """Run until cancelled. Only a local fault ends the task."""

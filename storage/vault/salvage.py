@@ -70,6 +70,9 @@ def _open_if_intact(folder: Path, write_buffer_bytes: int) -> LevelKV | None:
                 schema.STORAGE_KEY,
                 schema.ENCRYPTED_UNTIL,
                 schema.ERASURE_OWED,
+                schema.ERASURE_UNFINISHED,
+                schema.ERASURE_WITHHELD,
+                schema.ERASURES_SCANNED,
                 schema.VAULT_TOTALS,
                 schema.ANCHORS_SEEN,
             ):

@@ -141,7 +141,8 @@ async def test_an_authors_request_includes_only_the_unshared_file(consilium_clus
         author, "recorded-in-error", patient=patient, record_ids=sorted(ids(*documents))
     )
     assert result.kept_files == (shared.record,)
-    assert set((await sdk.erasure.status(author, result[0].erasure)).records) == ids(own, *documents)
+    requests = await sdk.erasure.erasures_of(author, patient)
+    assert [set(request.records) for _, request in requests] == [ids(own), ids(*documents)]
 
 
 async def test_an_outage_of_the_custodians_erases_no_document_without_its_file(

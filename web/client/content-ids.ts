@@ -7,7 +7,8 @@ const RANDOM_DIGITS = 20;
 const CHECKSUM_BYTES = 6;
 const [CONTENT, LISTING] = ["consilium/content-id/1", "consilium/listing-id/1"].map((tag) => new TextEncoder().encode(tag));
 
-function withChecksum(tag: Uint8Array, recordId: string): string {
+/** Returns an id whose last six bytes are replaced by a checksum of the others. */
+export function withChecksum(tag: Uint8Array, recordId: string): string {
   const prefix = recordId.slice(0, RANDOM_DIGITS);
   return prefix + toHex(sodium.crypto_hash_sha256(join(tag, fromHex(prefix))).subarray(0, CHECKSUM_BYTES));
 }

@@ -2,35 +2,37 @@
 
 import { fromHex, join, packed } from "../msgpack.js";
 import { stateKey } from "./codec.js";
+import { originalsOutside, planErasure, requestParts } from "./erasure-plan.ts";
 import { eventsOfAll, pastEvents } from "./events.js";
 import { tagged } from "./hash.js";
-import { familyOf } from "./record-parts.ts";
 import { require } from "./refused.js";
 import { newId } from "./session.js";
 
-const RECORDS_MAX = 64;
 const RECIPIENTS_MAX = 10_000;
 
 /**
  * Have records erased, a compartment through its current epoch, or, with neither, everything. The answer says what came of it,
  * and what is kept back, by whom and until when.
  * @param {import("./session.js").Session} session
- * @param {{records?: string[], compartment?: string, patient?: string, basis?: string}} [what] the records are erased with the files that no other record needs
+ * @param {{records?: string[], compartment?: string, patient?: string, basis?: string, plan?: import("./erasure-plan.ts").ErasurePlan | null}} [what]
+ *   the records are erased with their parts, as `plan` says if the requester has confirmed one
  * @returns {Promise<{erasure: string, outcome: string, due_ms: number, kept: any[], holders: string[], kept_files?: string[], unread_records?: string[]}>}
  */
-export async function erase(session, { records = null, compartment = null, patient = session.identity, basis = "consent-withdrawn" } = {}) {
+export async function erase(session, { records = null, compartment = null, patient = session.identity, basis = "consent-withdrawn", plan = null } = {}) {
   const epoch = compartment === null ? null : (await session.state("compartment", compartment)).epoch;
-  const request = (recordIds) => session.act("erasure.request", { erasure: newId(), patient, records: recordIds, compartment, epoch, basis });
-  const family = records && (await familyOf(session, patient, records));
-  const selection = family?.select("erase");
-  const laterIds = new Set([...(family?.chart.lines.values() ?? [])].map((line) => line.later)); // The ledger adds these.
-  const parts = records && { keptFiles: selection.left.filter((id) => !laterIds.has(id)), unreadRecords: selection.unread };
-  const recordIds = records && [...records, ...selection.taken.filter((id) => !laterIds.has(id) && !family.versions.includes(id))];
-  // The named records go last, so that an interrupted erasure can still find their parts.
-  while (recordIds?.length > RECORDS_MAX) await request(recordIds.splice(RECORDS_MAX, RECORDS_MAX));
-  const { results: [verdict] } = await request(recordIds);
-  if (parts?.keptFiles.length) verdict.kept_files = parts.keptFiles;
-  if (parts?.unreadRecords.length) verdict.unread_records = parts.unreadRecords;
+  plan ??= records && (await planErasure(session, patient, records, await erasures(session, patient)));
+  const body = { erasure: plan?.erasure ?? newId(), patient, records: plan?.batches[0] ?? null, compartment, epoch, basis };
+  if (plan) await requestParts(session, body, plan.batches.slice(1), plan.files);
+  else if (compartment && patient === session.identity) {
+    // The originals' authors follow up what fails here.
+    await originalsOutside(session, compartment).then((batches) => requestParts(session, body, batches, [])).catch((error) => {
+      if (!error.code) throw error;
+    });
+  }
+  const { results: [verdict] } = await session.act("erasure.request", body);
+  const keptIds = plan?.selection.left.filter((id) => plan.family.chart.history(id)[0] === id);
+  if (keptIds?.length) verdict.kept_files = keptIds;
+  if (plan?.selection.unread.length) verdict.unread_records = plan.selection.unread;
   return verdict;
 }
 

@@ -1,5 +1,6 @@
 // Defines what belongs to a record, and which parts each action takes. It is the twin of `client/operations/charts/family.py`, which explains the rules.
 
+import type { Line } from "./chart.js";
 import { isContent, listingId } from "./content-ids.ts";
 import type { ChartLinks } from "./record-links.ts";
 
@@ -38,14 +39,17 @@ export class Family {
   readonly #unreadIds: Set<string>;
   readonly #parts = new Map<string, Part[]>();
   readonly #userIds = new Map<string, string[]>();
+  readonly #leftovers: Part[];
 
-  constructor(chart: ChartLinks, recordIds: string[]) {
+  /** `leftoverIds` are known parts of erased records, whose own links are gone. */
+  constructor(chart: ChartLinks, recordIds: string[], leftoverIds: string[] = []) {
     [this.chart, this.#namedIds, this.#unreadIds] = [chart, chart.versions(recordIds), new Set(chart.unreadIds())];
     for (const recordId of chart.links.keys()) this.#link(recordId);
     const unreadAuthors = new Set([...this.#unreadIds].map((id) => chart.line(id).author));
     const checkedIds = [...this.#namedIds].filter((id) => !unreadAuthors.has(chart.line(id).author));
     this.isComplete = checkedIds.length === this.#namedIds.size;
-    for (const id of checkedIds) if (!chart.livingIds.has(id) && !chart.links.has(id)) this.#addOrphans(id);
+    const orphanIds = this.#orphanIds(checkedIds.filter((id) => !chart.livingIds.has(id) && !chart.links.has(id)).map(chart.line));
+    this.#leftovers = this.#living([...orphanIds, ...leftoverIds]).filter((id) => id !== listingId(id)).map((id) => this.#leftover(id));
     const [memberIds, parts] = this.#reach(PARTS_BY_ACTION.withhold, new Set());
     const ofKind = (kind: Kind) => this.#idsOf(parts.filter((part) => part.kind === kind));
     [this.versions, this.results, this.files, this.originals] = [this.#living(this.#namedIds), ofKind("results"), ofKind("files"), ofKind("originals")];
@@ -83,34 +87,37 @@ export class Family {
     for (const url of links.attachments) use("files", chart.files(recordId, url));
     for (const contentId of links.contentIds) use("content", chart.byAuthorOf(recordId, [contentId]));
     for (const url of links.mentions) use(null, chart.files(recordId, url));
-    const original = this.#original(recordId);
+    const original: Part = { kind: "originals", recordIds: [...chart.versions([recordId])], isOwn: true };
     for (const convertedId of chart.byAuthorOf(recordId, links.converted.flatMap((name) => chart.targets(recordId, name)))) {
       append(this.#parts, convertedId, original);
       if (!CONTEXT_TYPES.has(chart.typeOf(convertedId))) append(this.#userIds, recordId, convertedId);
     }
   }
 
-  /** Adds what an earlier erasure left of a record whose own links are gone. */
-  #addOrphans(erasedId: string): void {
+  /** Returns what earlier erasures left of records whose own links are gone. */
+  #orphanIds(erasedLines: Line[]): string[] {
     const { chart } = this;
-    const erased = chart.line(erasedId);
-    for (const { record, compartment, bundle, recordedMs } of chart.byAuthorOf(erasedId, chart.livingIds).map(chart.line)) {
-      if (isContent(record) && !this.#userIds.has(record)) {
-        if (compartment === erased.compartment && recordedMs <= erased.recordedMs) append(this.#parts, erasedId, { kind: "content", recordIds: [record], isOwn: true });
-      } else if (bundle === erased.bundle && chart.links.get(record)?.converted.some((name) => !chart.targets(record, name).length)) {
-        append(this.#parts, erasedId, this.#original(record));
-      }
-    }
+    return [...chart.livingIds].filter((id) => {
+      const { author, compartment, bundle, recordedMs } = chart.line(id);
+      const hasErased = (matches: (erased: Line) => boolean) => erasedLines.some((erased) => erased.author === author && matches(erased));
+      if (isContent(id)) return !this.#userIds.has(id) && hasErased((erased) => erased.compartment === compartment && recordedMs <= erased.recordedMs);
+      return chart.links.get(id)?.converted.some((name) => !chart.targets(id, name).length) && hasErased((erased) => erased.bundle === bundle);
+    });
+  }
+
+  #leftover(partId: string): Part {
+    const kindByType: Record<string, Kind> = { Binary: "files", DocumentReference: "originals" };
+    const kind = isContent(partId) ? "content" : kindByType[this.chart.typeOf(partId)] ?? "results";
+    return { kind, recordIds: [...this.chart.versions([partId])], isOwn: !this.#unreadIds.has(partId) };
   }
 
   #reach(rules: Rules, leftParts: Set<Part>): [Set<string>, Part[]] {
     const [reachedIds, parts] = [new Set(this.#namedIds), new Set<Part>()];
-    for (const recordId of reachedIds) {
-      for (const part of this.#parts.get(recordId)?.filter(({ kind }) => rules[kind] !== "none") ?? []) {
-        parts.add(part);
-        if (!leftParts.has(part)) for (const partId of part.recordIds) reachedIds.add(partId);
-      }
-    }
+    const visit = (part: Part) => {
+      if (rules[part.kind] !== "none" && parts.add(part) && !leftParts.has(part)) for (const partId of part.recordIds) reachedIds.add(partId);
+    };
+    this.#leftovers.forEach(visit);
+    for (const recordId of reachedIds) this.#parts.get(recordId)?.forEach(visit);
     return [reachedIds, [...parts]];
   }
 
@@ -134,7 +141,6 @@ export class Family {
     return [...links.attachments, ...links.results].some((name) => !this.chart.targets(recordId, name).length) && this.chart.byAuthorOf(recordId, this.#unreadIds).length > 0;
   }
 
-  #original = (recordId: string): Part => ({ kind: "originals", recordIds: [...this.chart.versions([recordId])], isOwn: true });
   #living = (ids: Iterable<string>): string[] => [...new Set(ids)].filter((id) => this.chart.livingIds.has(id)).toSorted();
   #idsOf = (parts: Part[]): string[] => this.#living(parts.flatMap((part) => part.recordIds)).filter((id) => !this.#namedIds.has(id));
   #listings = (ids: Set<string>): string[] => [...ids].flatMap((id) => this.chart.byAuthorOf(id, [listingId(id)]));

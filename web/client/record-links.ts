@@ -1,7 +1,7 @@
 // What each record names as its parts, and which records those names mean. It is the twin of `client/operations/charts/record_links.py`.
 
 import type { Line } from "./chart.js";
-import { contentIdsIn, isPart } from "./content-ids.ts";
+import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
 
 const ORIGINAL_TITLE = "The original of records that were made from it";
 const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
@@ -85,6 +85,20 @@ export class ChartLinks {
     const versionIds = new Set([...recordIds].filter((id) => this.lines.has(id)));
     for (const id of versionIds) for (const next of [this.line(id).later, this.#earlierIds.get(id)]) if (next && this.lines.has(next)) versionIds.add(next);
     return versionIds;
+  }
+
+  /** Returns a record's versions, oldest first. */
+  history(recordId: string): string[] {
+    const versionIds = this.versions([recordId]);
+    const history = [...versionIds].filter((id) => !versionIds.has(this.#earlierIds.get(id) ?? ""));
+    for (const id of history) if (versionIds.has(this.line(id).later ?? "")) history.push(this.line(id).later!);
+    return history;
+  }
+
+  /** Returns a record's living versions with their content records and listings. */
+  withContent(recordId: string): string[] {
+    const ids = this.history(recordId).flatMap((id) => [id, listingId(id), ...(this.links.get(id)?.contentIds ?? [])]);
+    return this.byAuthorOf(recordId, new Set(ids)).filter((id) => this.livingIds.has(id));
   }
 
   /** Returns the records that a name in a record can mean. A sender's names count only for the same author. */

@@ -19,9 +19,9 @@ async function linksOfLarge(session: Session, recordId: string, decision: unknow
 }
 
 /** Finds everything that belongs to some records. The patient reads any of her records, and a representative those in the same categories. */
-export async function familyOf(session: Session, patient: string, recordIds: string[]): Promise<Family> {
+export async function familyOf(session: Session, patient: string, recordIds: string[], leftoverIds: string[] = []): Promise<Family> {
   const chart = new ChartLinks(await chartOf(session, patient));
-  const namedLines = [...chart.versions(recordIds)].map(chart.line);
+  const namedLines = [...chart.versions([...recordIds, ...leftoverIds])].map(chart.line);
   const [authors, compartments] = [new Set(namedLines.map((line) => line.author)), new Set(namedLines.map((line) => line.compartment))];
   const authoredIds = [...chart.livingIds].filter((id) => authors.has(chart.line(id).author));
   const unrequestedIds = new Set(chart.unreadIds().filter((id) =>
@@ -46,9 +46,9 @@ export async function familyOf(session: Session, patient: string, recordIds: str
 
   await readLinks(namedLines.map((line) => line.record)).catch(unlessUnreadable);
   await readLinks(authoredIds).catch(unlessUnreadable);
-  const family = new Family(chart, recordIds);
+  const family = new Family(chart, recordIds, leftoverIds);
   // Only a file or a result can be shared with another author's record.
   if (!family.files.length && !family.results.length) return family;
   await readLinks(chart.livingIds).catch(unlessUnreadable);
-  return new Family(chart, recordIds);
+  return new Family(chart, recordIds, leftoverIds);
 }

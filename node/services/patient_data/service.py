@@ -411,7 +411,7 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         staff_merges,
     )
     from consilium.database.exchange import exports
-    from consilium.ingest.review import correction_requests
+    from consilium.ingest.review import correction_requests, held_files
     from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
     from consilium.node.services.patient_index import directory, tag_table
@@ -426,6 +426,8 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("notifications", section, json_value(value))
     for request in correction_requests.requests_of(transaction, patient):
         yield DataItem("corrections", "requests", json_value(request))
+    for section, value in held_files.export(transaction, patient):
+        yield DataItem("review", section, json_value(value))
     for section, value in chart_entries.export(transaction, patient):
         yield DataItem("filing", section, json_value(value))
     for section, value in care_plans.export(transaction, patient):

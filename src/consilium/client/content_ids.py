@@ -25,12 +25,12 @@ _NAMED_CONTENT: Final = re.compile(CONTENT_URN.encode() + b"([0-9a-f]{32})")
 
 def new_content_id() -> bytes:
     """Generate the id of a content record."""
-    return _with_checksum(_CONTENT, secrets.token_bytes(_RANDOM_BYTES))
+    return with_checksum(_CONTENT, secrets.token_bytes(_RANDOM_BYTES))
 
 
 def is_content(record_id: bytes) -> bool:
     """Return whether an id is that of a content record."""
-    return record_id == _with_checksum(_CONTENT, record_id)
+    return record_id == with_checksum(_CONTENT, record_id)
 
 
 def content_ids_in(payload: bytes) -> list[bytes]:
@@ -47,7 +47,7 @@ def with_copies(payload: bytes, copy_ids: Mapping[bytes, bytes]) -> bytes:
 
 def listing_id(record_id: bytes) -> bytes:
     """Return the id that a record's listing has, if there is one."""
-    return _with_checksum(_LISTING, record_id)
+    return with_checksum(_LISTING, record_id)
 
 
 def is_listing(record_id: bytes) -> bool:
@@ -55,6 +55,7 @@ def is_listing(record_id: bytes) -> bool:
     return record_id == listing_id(record_id)
 
 
-def _with_checksum(tag: bytes, record_id: bytes) -> bytes:
+def with_checksum(tag: bytes, record_id: bytes) -> bytes:
+    """Return an id whose last six bytes are replaced by a checksum of the others."""
     prefix = record_id[:_RANDOM_BYTES]
     return prefix + hashlib.sha256(tag + prefix).digest()[:_CHECKSUM_BYTES]

@@ -27,6 +27,7 @@ from consilium.contracts.access import (
     versions,
 )
 from consilium.contracts.custody import (
+    erased_listings,
     erasure_restoration,
     managed,
     members_attest,
@@ -207,6 +208,7 @@ _CHANGED_IN_TENTH: Final[tuple[Contract, ...]] = (
     provider_rules.TREATMENT,  # only a provider attests, and only the patient, her holder or a custodian witnesses
     provider_rules.CONSENT,  # a protected account's permit names its readers
     versions.ACCESS,  # an earlier version needs the newest version's categories
+    erased_listings.ERASURE,  # a record's listing is erased with it
     sharing.CONTRACT,  # the members' default for sharing, and each patient's choice
 )
 """The contracts that protocol version 10 changes or adds."""

@@ -4,7 +4,9 @@ import { html, nothing } from "lit";
 import { hasStrictPowers } from "../../client/blocks.ts";
 import { generalOf } from "../../client/consents.js";
 import { erasedKeys, renewErasedKeys } from "../../client/erased-keys.ts";
+import { carryOut, companionsOf, contest, livingIdsOf, planErasure } from "../../client/erasure-plan.ts";
 import { coversNewerRecords, erase, erasureCertificate, erasures } from "../../client/erasure.js";
+import { CERTAIN, followUpsOf, remainingParts } from "../../client/follow-ups.ts";
 import { staticContext } from "../chart/context.ts";
 import { entryLine } from "../chart/entry.ts";
 import { retainedData } from "../export/members.ts";
@@ -16,6 +18,7 @@ import { removeSummary } from "../offline/storage.ts";
 import { Page } from "../parts/page.js";
 import { sign } from "../parts/sign.js";
 import { calledHere } from "../parts/whose.js";
+import { partsNotice } from "../records/parts-notice.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import { summariseErasure } from "./erasure-summary.ts";
 import { save } from "./records-saving.js";
@@ -44,10 +47,13 @@ class ErasePage extends Page {
     this.entry = undefined;
     /** Whether an erased category waits for its next key. */
     this.needsKey = false;
+    /** The chart's records that are not erased. @type {Set<string>} */
+    this.livingIds = new Set();
   }
 
   async load() {
     this.past = await erasures(this.session, this.patient);
+    if (this.past.length) this.livingIds = await livingIdsOf(this.session, this.patient);
     this.needsKey = this.isOwn && (await erasedKeys(this.session)).length > 0;
     const requesters = this.past.filter(({ outcome }) => outcome === "contested").map((erasure) => erasure.requested_by);
     const identities = await Promise.all(requesters.map((id) => this.session.state("identity", id)));
@@ -69,6 +75,8 @@ class ErasePage extends Page {
   }
 
   view() {
+    // The requests for an erasure's parts are shown with that erasure.
+    const companions = new Set(this.past.flatMap((erasure) => companionsOf(this.past, erasure)));
     return html`<cs-refusal .error=${this.problem}></cs-refusal>
       ${this.needsKey ? html`<h2>${t("erase.key")}</h2><p>${t("erase.key.why")}</p>
         <div class="buttons"><button @click=${() => this.#renewKeys()}>${t("erase.key.button")}</button></div>` : nothing}
@@ -77,7 +85,7 @@ class ErasePage extends Page {
       <p>${about(this.isOwn, "erase.all.why")}</p>
       <div class="buttons"><button class="second" @click=${() => this.#ask({}, "all")}>${t("erase.all.button")}</button></div>
       ${this.past.length ? html`<h2>${t("erase.past")}</h2>
-        <ul class="rows">${this.past.toReversed().map((one) => html`<li>${this.#erasure(one)}</li>`)}</ul>
+        <ul class="rows">${this.past.filter((one) => !companions.has(one)).toReversed().map((one) => html`<li>${this.#erasure(one)}</li>`)}</ul>
         <div class="buttons"><button class="quiet" @click=${() => this.reload()}>${t("erase.look")}</button></div>` : nothing}`;
   }
 
@@ -96,24 +104,27 @@ class ErasePage extends Page {
     return records.filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
   }
 
-  /** @param {{records?: string[]}} what @param {"one" | "all"} scope */
+  /** @param {{records?: string[]}} what @param {"one" | "all" | "rest"} scope */
   async #ask(what, scope) {
     // Whoever speaks for others must not take one for another here.
     const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: calledHere(this.session, this.patient) })}</b></p>`;
     const waits = !this.isOwn && (await hasStrictPowers(this.session));
-    const means = [...(waits ? ["waits"] : []), "closed", scope, "holders", "kept", "read", "copy"];
+    const plan = what.records && (await this.#plan(what.records));
+    if (what.records && !plan) return;
+    const parts = plan ? partsNotice(plan.family, "erase", (id) => this.context?.chart.entry(id)?.title) : nothing;
+    const means = [...(waits ? ["waits"] : []), "closed", scope, ...(scope === "all" && this.isOwn ? ["booking"] : []), "holders", "kept", "read", "copy"];
     const linked = scope === "all" ? await linkedAccountsWarning(this.session, this.patient, "erase") : nothing;
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(waits ? "erase.yes.request" : scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
-      shows: html`${whose}${what.records ? html`<p><b>${this.entry.title}</b></p>` : nothing}
-        ${linked}<p>${t("erase.sure")}</p>
+      shows: html`${whose}${scope === "one" ? html`<p><b>${this.entry.title}</b></p>` : nothing}
+        ${parts}${linked}<p>${t("erase.sure")}</p>
         <ul>${means.map((one) => html`<li>${about(this.isOwn, `erase.means.${one}`)}</li>`)}</ul>
         <label>${t("erase.why")} <select name="basis">${REASONS.map((one) => html`<option value=${one}>${t(`erase.why.${one}`)}</option>`)}</select></label>
         <label class="check"><input type="checkbox" required> ${t("erase.understood")}</label>`,
       act: async (given) => {
         // Who speaks for somebody decides about what is not sensitive.
         const compartment = what.records || this.isOwn ? undefined : await generalOf(this.session, this.patient);
-        const result = await erase(this.session, { ...what, compartment, patient: this.patient, basis: given.get("basis") });
+        const result = await erase(this.session, { ...what, plan, compartment, patient: this.patient, basis: given.get("basis") });
         results.set(result.erasure, result);
       },
     });
@@ -122,6 +133,30 @@ class ErasePage extends Page {
     walletSource(this).refresh();
     location.hash = "#/erase";
     this.reload();
+  }
+
+  async #plan(records) {
+    this.problem = null;
+    try {
+      return await planErasure(this.session, this.patient, records, this.past);
+    } catch (error) {
+      this.problem = error;
+      return null;
+    }
+  }
+
+  /** Says that parts of an erased entry remain, and lets the patient erase or keep them. */
+  #remainder(one) {
+    const partIds = remainingParts(this.past, one, this.livingIds);
+    if (!partIds.length) return nothing;
+    const waiting = followUpsOf(this.past, one).filter(({ outcome, records }) => outcome === "pending" && records.some((id) => partIds.includes(id)));
+    const dueMs = Math.max(...waiting.filter(({ basis }) => basis === CERTAIN).map((followUp) => followUp.due_ms));
+    return html`<section class="erasure-part"><h4>${t("erase.rest")}</h4><p>${t("erase.rest.count", { count: partIds.length })}</p>
+      ${dueMs > 0 ? html`<p>${t("erase.rest.due", { date: day(dueMs) })}</p>` : nothing}
+      ${waiting.some(({ basis }) => basis !== CERTAIN) ? html`<p>${t("erase.rest.doubtful")}</p>` : nothing}
+      <div class="buttons">
+        ${this.isOwn ? html`<button class="danger" @click=${() => this.#ask({ records: one.records?.filter((id) => !this.livingIds.has(id)) ?? partIds }, "rest")}>${t("erase.rest.button")}</button>` : nothing}
+        ${waiting.length ? html`<button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>` : nothing}</div></section>`;
   }
 
   #erasure(one) {
@@ -139,6 +174,7 @@ class ErasePage extends Page {
       ${one.requested_by === this.session.identity ? nothing : html`<p>${t("erase.past.by")} ${this.#name(one.requested_by)}</p>`}
       ${summary.destroyed ? html`<section class="erasure-part"><h4>${t("erase.destroyed")}</h4><p>${summary.destroyed}</p>
         ${listed("erase.attested", one.attested)}${listed("erase.missing", missing)}${statements(summary.notKept)}</section>` : nothing}
+      ${this.#remainder(one)}
       ${summary.kept.length ? html`<section class="erasure-part"><h4>${t("erase.kept")}</h4>${statements(summary.kept)}</section>` : nothing}
       ${one.outcome === "pending" ? html`<div class="buttons"><button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>
         ${outcome === "due" ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}
@@ -158,15 +194,15 @@ class ErasePage extends Page {
   }
 
   // What a hospital ordered of its own records.
-  async #contest({ erasure }) {
+  async #contest(erasure) {
     const done = await sign({ title: t("erase.contest"), button: t("erase.contest"), shows: html`<p>${t("erase.contest.means")}</p>`,
-      act: () => this.session.act("erasure.contest", { erasure }) });
+      act: () => contest(this.session, this.past, erasure) });
     if (done) this.reload();
   }
 
-  async #carryOut({ erasure, records }) {
-    const done = await sign({ title: t("erase.now"), button: t("erase.yes"), danger: true, shows: html`<p>${t(records ? "erase.means.closed" : "erase.now.all")}</p>`,
-      act: () => this.session.act("erasure.carry_out", { erasure }) });
+  async #carryOut(erasure) {
+    const done = await sign({ title: t("erase.now"), button: t("erase.yes"), danger: true, shows: html`<p>${t(erasure.records ? "erase.means.closed" : "erase.now.all")}</p>`,
+      act: () => carryOut(this.session, this.past, erasure) });
     if (!done) return;
     removeSummary(this.session.identity, this.patient);
     walletSource(this).refresh();

@@ -11,7 +11,10 @@ APPLICATION = Application(
     errors="errors",
     stores=(Store("appointments", "Appointments and their Encounters.", schema="database"),),
     privacy="privacy",
-    unlinked="The details of a booking that was made without the account's wallet, until 30 days after the visit.",
+    unlinked=(
+        "The encrypted contact details of a booking that was made without the account's wallet, or at a clinic "
+        "without a validator, until 30 days after the visit."
+    ),
     hooks="hooks",
     provides=(
         hooks.DEMO_SLOTS,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
@@ -25,14 +26,17 @@ from consilium.cli.patients.erasure_output import (
     certified_value,
     describe_certificate,
     describe_erasure_verdict,
+    describe_remaining,
     describe_status,
     describe_unlinked,
     erasure_value,
+    remaining_value,
     unlinked_data,
     verdict_value,
 )
 from consilium.cli.patients.retained_data import describe_retained, retained_value
 from consilium.cli.records.erased_keys import renew_after_erasure
+from consilium.cli.records.parts_notice import describe_parts
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
@@ -112,11 +116,16 @@ async def request(
         bytes | None, variant(options.Patient, "The patient.", show_default="the signer")
     ] = None,
     linked: LinkedAccount = None,
+    yes: Annotated[
+        bool, option("--yes", "Do not ask for confirmation of a record's parts, or of names.")
+    ] = False,
 ) -> Answer:
     """Order the erasure of records, a compartment, or all of a patient's data.
 
     A patient can order any erasure. An institution can order it for records that it authored, and a guardian for
     general records. The patient has 30 days to contest either, a guardian's from protocol version 7.
+    A record is erased with its results, files and originals, except for the parts that another record needs. In a
+    terminal, the command lists them and asks first. Repeat a request to erase what an earlier one left.
     Data under a legal hold is kept, and the result shows the holder, basis and end date.
     Linked accounts keep their records, unless you erase everything and give --linked-wallet.
     Exit status 1 means that nothing is erased.
@@ -127,6 +136,11 @@ async def request(
         raise typer.BadParameter("--linked-wallet is for the erasure of all of your own data")
     # The erasure destroys the links, so they are looked up first.
     accounts = await linked_erasure.linked_accounts(session, linked, report) if is_own and not records else []
+    plan = await erasing.plan_erasure(session, records, patient=patient) if records else None
+    if plan is not None and (sentences := describe_parts(plan.family, plan.selection)):
+        report.note("\n".join(sentences))
+        if not yes and sys.stdin.isatty():
+            await asyncio.to_thread(typer.confirm, "Erase?", abort=True, err=True)
     verdict, commit_result = result = await erasing.request(
         session,
         basis,
@@ -135,19 +149,22 @@ async def request(
         compartment=compartment,
         epoch=epoch,
         finds_links=False,
+        plan=plan,
     )
     answer = _verdict_answer(verdict, commit_result)
+    if result.erased_parts:
+        answer.value["erased_parts"] = [part_id.hex() for part_id in result.erased_parts]
     for file_id in result.kept_files:
         answer.value.setdefault("kept_files", []).append(file_id.hex())
-        report.note(
-            "An attached file stays, because another record needs it or may need it. "
-            f"To erase it anyway, use --record {file_id.hex()}."
-        )
+        report.note(f"To erase the part that stays anyway, use --record {file_id.hex()}.")
     for record_id in result.unread_records:
         answer.value.setdefault("unread_records", []).append(record_id.hex())
         report.note(
             f"Record {record_id.hex()} could not be read completely. If it had a separate file, that file stays."
         )
+    if not records and compartment is None and verdict.outcome != "refused":
+        answer.value["unlinked"] = unlinked_data()
+        report.note("\n".join(describe_unlinked(answer.value["unlinked"])))
     if compartment is not None:
         await renew_after_erasure(session, signer, patient or session.identity, report)
     if is_own and any("application" in held_item for held_item in answer.value["kept"]):
@@ -195,12 +212,16 @@ async def pending(session: Session) -> Answer:
 
 @app.command("enact", epilog=example("consilium erasure enact 4be0… --node demo/node-0"))
 @signed(by=anybody)
-async def enact(session: Session, erasure: ErasureArgument) -> Answer:
+async def enact(session: Session, report: Report, erasure: ErasureArgument) -> Answer:
     """Carry out an erasure that you ordered and that was not contested in time.
 
     Exit status 1 means that holds block all of it.
     """
-    return _verdict_answer(*await erasing.carry_out(session, erasure))
+    answer = _verdict_answer(*await erasing.carry_out(session, erasure))
+    if remaining := remaining_value(await erasing.remaining(session, erasure)):
+        answer.value["remaining"] = remaining
+        report.note("\n".join(describe_remaining(remaining)))
+    return answer
 
 
 @app.command(
@@ -341,10 +362,12 @@ async def kept(session: Session) -> Answer:
 @app.command("status", epilog=example("consilium erasure status 4be0… --node demo/node-0"))
 @unsigned
 async def status(session: Session, erasure: ErasureArgument) -> Answer:
-    """Show an erasure's status: what is held and why, and which holders have yet to attest."""
+    """Show an erasure's status: what is held and why, which parts remain, and which holders have yet to attest."""
     erasure_state = await erasing.status(session, erasure)
     departed_holders = [holder.hex() for holder in await erasing.departed(session, erasure_state.missing)]
     json_output = erasure_value(erasure, erasure_state) | {"departed": departed_holders}
+    if remaining := remaining_value(await erasing.remaining(session, erasure)):
+        json_output |= {"remaining": remaining, "complete": False}
     return Answer(json_output, describe_status(json_output))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from consilium.appkit import plugins
@@ -76,6 +77,24 @@ def erasure_value(erasure_id: bytes, erasure: Erasure) -> dict[str, Any]:
     }
 
 
+def remaining_value(remaining: Mapping[bytes, bytes | None]) -> list[dict[str, str | None]]:
+    """Return the parts that an erasure has left as JSON, each with the pending erasure that will take it."""
+    return [
+        {"record": part_id.hex(), "erasure": None if follow_up_id is None else follow_up_id.hex()}
+        for part_id, follow_up_id in remaining.items()
+    ]
+
+
+def describe_remaining(remaining: list[dict[str, str | None]]) -> list[str]:
+    """Format the result of `remaining_value` as lines for the terminal."""
+    lines = [
+        f"remaining: record {part['record']}"
+        + (f", for which erasure {part['erasure']} waits" if part["erasure"] else "")
+        for part in remaining
+    ]
+    return [*lines, "The patient can erase these parts now by repeating the request."] if lines else []
+
+
 def certified_value(certificate: Certified) -> dict[str, Any]:
     """Return a verified erasure certificate as JSON. `recipients` is reported by the issuing node and is not proved."""
     is_whole_patient = certificate.records is None and certificate.compartment is None
@@ -137,6 +156,7 @@ def describe_status(status: dict[str, Any]) -> str:
         f"erasure {status['erasure']} of patient {status['patient']}: {status['outcome']} ({status['basis']})",
         f"of {_describe_scope(status)}, ordered by {status['requested_by']} on {when(status['requested_ms'])}",
         *_describe_holds(status),
+        *describe_remaining(status.get("remaining", [])),
         f"{len(status['attested'])} of {len(status['attested']) + len(status['missing'])} holders attested",
     ]
     for holder in status["missing"]:

@@ -12,10 +12,16 @@ from typing import Final
 
 import msgspec
 
+from consilium.client import follow_ups
 from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import chain_from, counterpart
 from consilium.client.operations.charts.charts import person_of
-from consilium.client.operations.charts.parts import family_of
+from consilium.client.operations.charts.erasure_plan import (
+    ErasurePlan as ErasurePlan,
+    is_unneeded,
+    originals_outside,
+    plan_erasure as plan_erasure,
+)
 from consilium.client.operations.charts.patient_data import merged_accounts_of
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
@@ -62,14 +68,16 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
         merged_accounts: The accounts that an institution's staff have merged with this one, which keep their
             records too. It is None in the same cases.
         unreached_institutions: The institutions that did not say whether they have merged this account.
-        kept_files: The attached files that stay, because another record needs them or may need them. A request that
-            names such a file erases it.
+        erased_parts: The files, results, originals and content that the erasure takes with the named records.
+        kept_files: The attached files and results that stay, because another record needs them or may need them. A
+            request that names such a part erases it.
         unread_records: The records whose files may remain, because the record or the file could not be read.
     """
 
     linked_accounts: tuple[bytes, ...] | None = None
     merged_accounts: tuple[bytes, ...] | None = None
     unreached_institutions: tuple[bytes, ...] = ()
+    erased_parts: tuple[bytes, ...] = ()
     kept_files: tuple[bytes, ...] = ()
     unread_records: tuple[bytes, ...] = ()
 
@@ -85,12 +93,14 @@ async def request(
     identifier: bytes | None = None,
     keeps_binaries: bool = False,
     finds_links: bool = True,
+    plan: ErasurePlan | None = None,
 ) -> ErasureResult:
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
-    The erasure of a record covers all its versions and the files that no other record needs. What does not fit
-    into one erasure gets further ones, which `contest` and `carry_out` include. It reaches no linked or merged
-    account, so the result names those.
+    The erasure of a record covers its versions, the originals that contain it, and the results and files that no other
+    record needs. What does not fit into one erasure gets further ones, which `contest` and `carry_out` include. A
+    request for erased records removes what their erasure left. No erasure reaches a linked or merged account, so the
+    result names those.
 
     Args:
         session: The requester's session.
@@ -100,8 +110,9 @@ async def request(
         compartment: The compartment to erase.
         epoch: The last epoch of the compartment to erase. The default is the current one.
         identifier: The erasure's id. The default is a random one.
-        keeps_binaries: Whether to keep the Binaries of a document, because its copy still refers to them.
+        keeps_binaries: Whether to keep the records' files, results and originals, because a copy still needs them.
         finds_links: Whether to look up the linked and merged accounts.
+        plan: The result of `plan_erasure` for these records, if the requester has confirmed one.
 
     Returns:
         The verdict and the committed transaction. The verdict lists anything that legal holds retain, which is not
@@ -117,23 +128,21 @@ async def request(
         if compartment_state is None:
             raise Refused("records.unknown_compartment", compartment.hex())
         epoch = compartment_state.epoch
+    if record_ids and plan is None:
+        plan = await plan_erasure(session, record_ids, patient=patient, keeps_binaries=keeps_binaries)
     body = erasure_types.RequestErasure(
-        erasure=identifier or new_id(),
+        erasure=identifier or (new_id() if plan is None else follow_ups.new_erasure_id(plan.coverage)),
         patient=patient or session.identity,
-        records=None if record_ids is None else list(record_ids),
+        records=plan.records if plan is not None else None if record_ids is None else list(record_ids),
         compartment=compartment,
         epoch=epoch,
         basis=basis,
     )
-    kept_ids = unread_ids = ()
-    if body.records:
-        family = await family_of(session, body.patient, body.records, only_content=keeps_binaries)
-        selection = family.select("replace" if keeps_binaries else "erase")
-        later_ids = {line.later for line in family.chart.lines.values()}  # The ledger adds these.
-        part_ids = sorted(selection.taken - family.versions - later_ids)
-        kept_ids = tuple(sorted(selection.left - later_ids))
-        unread_ids = () if keeps_binaries else tuple(sorted(selection.unread))
-        body = await _with_parts(session, body, body.records + part_ids)
+    if plan is not None:
+        await _request_parts(session, body, plan.further, plan.files)
+    elif compartment is not None and body.patient == session.identity:
+        with suppress(Refused):  # The originals' authors follow up what fails here.
+            await _request_parts(session, body, await originals_outside(session, compartment, epoch or 0), [])
     for further_erasure_id, first_record_id in (
         await _further_chains(session, body.erasure, body.patient, body.records)
     ).items():
@@ -152,7 +161,11 @@ async def request(
     result = ErasureResult(
         _verdict(await session.submit([operation("erasure.request", body)], certified=True))
     )
-    result.kept_files, result.unread_records = kept_ids, unread_ids
+    if plan is not None:
+        later_ids = {line.later for line in plan.family.chart.lines.values()}
+        result.erased_parts = tuple(sorted(plan.selection.taken - plan.family.versions))
+        result.kept_files = tuple(sorted(plan.selection.left - later_ids))
+        result.unread_records = tuple(sorted(plan.selection.unread))
     if person is not None and session.identity not in person.unreached:
         result.linked_accounts = tuple(person.accounts[1:])
     if merges is not None:
@@ -161,19 +174,40 @@ async def request(
     return result
 
 
-async def _with_parts(
-    session: Session, body: erasure_types.RequestErasure, all_ids: list[bytes]
-) -> erasure_types.RequestErasure:
-    """Add the records' parts to a request, and request further erasures for those that do not fit."""
-    size = erasure_types.RECORDS_PER_ERASURE_MAX
-    for start in range(size, len(all_ids), size):
-        further_id = _parts_erasure_id(body.erasure, start // size)
-        if await session.state(erasure_types.ERASURES, further_id) is None:
-            further_body = msgspec.structs.replace(
-                body, erasure=further_id, records=all_ids[start : start + size]
-            )
-            await session.submit([operation("erasure.request", further_body)])
-    return msgspec.structs.replace(body, records=all_ids[:size])
+async def _request_parts(
+    session: Session, body: erasure_types.RequestErasure, batches: list[list[bytes]], files: list[list[bytes]]
+) -> None:
+    """Request the further erasures and the follow-ups. They go first, so that a repeated request finds the rest."""
+    requests = [
+        *(
+            (_parts_erasure_id(body.erasure, number), batch, body.basis)
+            for number, batch in enumerate(batches, 1)
+        ),
+        *(
+            (follow_ups.follow_up_id(body.erasure, session.identity, number), batch, follow_ups.CONDITIONAL)
+            for number, batch in enumerate(files, 1)
+        ),
+    ]
+    for erasure_id, batch, basis in requests:
+        if await session.state(erasure_types.ERASURES, erasure_id) is None:
+            parts_body = erasure_types.RequestErasure(erasure_id, body.patient, batch, None, None, basis)
+            await session.submit([operation("erasure.request", parts_body)])
+
+
+async def _waiting_files(session: Session, erasure_id: bytes) -> dict[bytes, erasure_types.Erasure]:
+    """Return the pending follow-ups that an erasure's requester has made for its files."""
+
+    def find(state: StateReader) -> dict[bytes, erasure_types.Erasure]:
+        if (erasure := erasure_types.ERASURES.get(state, erasure_id)) is None:
+            return {}
+        by_id, _ = follow_ups.follow_ups_of(state, erasure_id, erasure.patient, erasure.requested_by)
+        return {
+            follow_up_id: follow_up
+            for follow_up_id, follow_up in by_id.items()
+            if (follow_up.outcome, follow_up.basis) == ("pending", follow_ups.CONDITIONAL)
+        }
+
+    return await CertifiedState(session.rpc).judge(find)
 
 
 def _parts_erasure_id(erasure_id: bytes, number: int) -> bytes:
@@ -280,13 +314,18 @@ async def contest(session: Session, erasure: bytes) -> Committed:
     Raises:
         Refused: `erasure.unknown`, `erasure.not_pending`, `erasure.not_yours`, and as `Session.submit`.
     """
-    for further_erasure_id in await _further_pending(session, erasure):
+    for further_erasure_id in (
+        *await _further_pending(session, erasure),
+        *await _waiting_files(session, erasure),
+    ):
         await session.submit([operation("erasure.contest", erasure_types.ContestErasure(further_erasure_id))])
     return await session.submit([operation("erasure.contest", erasure_types.ContestErasure(erasure))])
 
 
 async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.ErasureVerdict, Committed]:
     """Carry out the session's own erasure request after its contest period has passed uncontested.
+
+    A file stays if a record that arrived in the meantime needs it or may need it. `remaining` then names the file.
 
     Args:
         erasure: The erasure's id.
@@ -298,12 +337,36 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
         Refused: `erasure.not_yours`, `erasure.contestable`, `erasure.too_large`, and as `Session.submit`.
     """
     await _refuse_newer_records(session, erasure)
+    await _refuse_needed_parts(session, erasure)
     for further_erasure_id in await _further_pending(session, erasure):
         await session.submit(
             [operation("erasure.carry_out", erasure_types.CarryOutErasure(further_erasure_id))]
         )
     body = erasure_types.CarryOutErasure(erasure)
-    return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
+    verdict, committed = _verdict(
+        await session.submit([operation("erasure.carry_out", body)], certified=True)
+    )
+    for follow_up_id in await _waiting_files(session, erasure):
+        try:
+            await carry_out(session, follow_up_id)
+        except Refused as refusal:  # The author's node may have been faster.
+            if refusal.code not in ("erasure.contestable", "erasure.not_pending"):
+                raise
+    return verdict, committed
+
+
+async def _refuse_needed_parts(session: Session, erasure_id: bytes) -> None:
+    """Raise Refused `erasure.contestable` if a follow-up would destroy a part that another record may need."""
+    erasure = await session.state(erasure_types.ERASURES, erasure_id)
+    if erasure is None or erasure.outcome != "pending" or erasure.records is None:
+        return
+    parent = await CertifiedState(session.rpc).judge(
+        lambda state: follow_ups.parent_of(state, erasure_id, erasure)
+    )
+    if parent is not None and not await is_unneeded(session, erasure.patient, erasure.records):
+        raise Refused(
+            "erasure.contestable", "another record needs this file or may need it; the patient can erase it"
+        )
 
 
 async def _refuse_newer_records(session: Session, erasure_id: bytes) -> None:
@@ -525,6 +588,18 @@ async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
     if erasure_state is None:
         raise Refused("erasure.unknown", erasure.hex())
     return erasure_state
+
+
+async def remaining(session: Session, erasure: bytes) -> dict[bytes, bytes | None]:
+    """Return the parts that an executed erasure has left. The patient erases them by repeating the request.
+
+    Args:
+        erasure: The erasure's id.
+
+    Returns:
+        Each part's id, with the id of the pending erasure that will erase it, or with None if there is none yet.
+    """
+    return await CertifiedState(session.rpc).judge(partial(follow_ups.remaining_parts, erasure_id=erasure))
 
 
 async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, erasure_types.Erasure]]:

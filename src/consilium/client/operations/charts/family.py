@@ -11,8 +11,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
-from consilium.client.content_ids import is_content, listing_id
-from consilium.client.operations.charts.record_links import ChartLinks
+from consilium.client.content_ids import is_content, is_listing, listing_id
+from consilium.client.operations.charts.record_links import ChartLinks, Links
+from consilium.client.operations.network.history import RecordLine
+from consilium.contracts.erasure.erasure_types import RECORDS_PER_ERASURE_MAX
+from consilium.contracts.writing.corrections import VERSIONS_MAX
 
 Action = Literal["erase", "withhold", "relabel", "move", "export", "replace"]
 Rule = Literal["all", "own", "unshared", "none"]
@@ -52,12 +55,14 @@ class Selection(NamedTuple):
         left: The parts that it leaves, although it takes parts of their kind.
         shared: The other records that share a taken or left part. For an original, these were converted from it.
         unread: The taken records whose parts may be missing, because they or their files could not be read.
+        doubtful: The parts that are left only because a record that could not be read may need them.
     """
 
     taken: frozenset[bytes]
     left: frozenset[bytes]
     shared: Mapping[bytes, frozenset[bytes]]
     unread: frozenset[bytes]
+    doubtful: frozenset[bytes]
 
 
 class _Part(NamedTuple):
@@ -71,6 +76,8 @@ class _Part(NamedTuple):
 class Family:
     """Some records with everything that belongs to them. The named records may be erased already. This is CPU-heavy.
 
+    `leftover_ids` are known parts of erased records, whose own links are gone.
+
     Attributes:
         versions: The named records with their earlier and later versions.
         results: The results of a report, and the members of a panel.
@@ -81,7 +88,9 @@ class Family:
         is_complete: Whether all records of the named records' authors were read. If not, an original may be missing.
     """
 
-    def __init__(self, chart: ChartLinks, record_ids: Collection[bytes]) -> None:
+    def __init__(
+        self, chart: ChartLinks, record_ids: Collection[bytes], leftover_ids: Collection[bytes] = ()
+    ) -> None:
         self.chart = chart
         self._named_ids, self._unread_ids = chart.versions(record_ids), chart.unread_ids()
         self._parts: defaultdict[bytes, list[_Part]] = defaultdict(list)
@@ -90,9 +99,21 @@ class Family:
             self._link(record_id)
         unread_authors = {chart.lines[record_id].author for record_id in self._unread_ids}
         self.is_complete = all(chart.lines[named].author not in unread_authors for named in self._named_ids)
-        for erased_id in self._named_ids - chart.living_ids - chart.links.keys():
-            if chart.lines[erased_id].author not in unread_authors:
-                self._parts[erased_id] += self._orphans_of(erased_id)
+        erased_ids = self._named_ids - chart.living_ids - chart.links.keys()
+        self._leftovers = [
+            *self._orphans(
+                [
+                    line
+                    for line in map(chart.lines.__getitem__, erased_ids)
+                    if line.author not in unread_authors
+                ]
+            ),
+            *(
+                self._leftover(part_id)
+                for part_id in chart.living_ids.intersection(leftover_ids)
+                if not is_listing(part_id)
+            ),
+        ]
         rules = PARTS_BY_ACTION["withhold"]
         member_ids, parts = self._reach(rules, ())
         self.versions = chart.living_ids & self._named_ids
@@ -116,6 +137,9 @@ class Family:
             self._living(parts) - taken_ids,
             self._sharers(parts, taken_ids),
             frozenset(filter(self._has_unknown_parts, self.chart.living_ids & taken_ids)),
+            self._living(
+                [part for part in parts & left_parts if part.is_own and not self._sharers([part], taken_ids)]
+            ),
         )
 
     def _link(self, record_id: bytes) -> None:
@@ -142,32 +166,44 @@ class Family:
                 if chart.type_of(converted_id) not in CONTEXT_TYPES:
                     self._user_ids[record_id].add(converted_id)
 
-    def _orphans_of(self, erased_id: bytes) -> Iterator[_Part]:
-        """Yield what an earlier erasure left of a record whose own links are gone.
+    def _orphans(self, erased_lines: Collection[RecordLine]) -> Iterator[_Part]:
+        """Yield what earlier erasures left of records whose own links are gone.
 
         Content is stored before the record that names it, and an original in the same bundle as its records.
         """
-        chart, erased = self.chart, self.chart.lines[erased_id]
-        for record_id in chart.by_author_of(erased_id, chart.living_ids):
+        chart, bundles = self.chart, {(line.author, line.bundle) for line in erased_lines}
+        newest_ms = {
+            (line.author, line.compartment): line.anchored_ms
+            for line in sorted(erased_lines, key=lambda line: line.anchored_ms)
+        }
+        for record_id in chart.living_ids if erased_lines else ():
             line = chart.lines[record_id]
             if is_content(record_id) and not self._user_ids.get(record_id):
-                if line.compartment == erased.compartment and line.anchored_ms <= erased.anchored_ms:
-                    yield _Part("content", frozenset([record_id]))
-            elif line.bundle == erased.bundle and record_id in chart.links:
-                target_sets = (chart.targets(record_id, name) for name in chart.links[record_id].converted)
-                if not all(target_sets):
-                    yield _Part("originals", frozenset(chart.versions([record_id])))
+                if line.anchored_ms <= newest_ms.get((line.author, line.compartment), -1):
+                    yield self._leftover(record_id)
+            elif (line.author, line.bundle) in bundles and not all(
+                chart.targets(record_id, name) for name in chart.links.get(record_id, Links()).converted
+            ):
+                yield self._leftover(record_id)
+
+    def _leftover(self, part_id: bytes) -> _Part:
+        kind_by_type = {"Binary": "files", "DocumentReference": "originals"}
+        kind = "content" if is_content(part_id) else kind_by_type.get(self.chart.type_of(part_id), "results")
+        return _Part(kind, frozenset(self.chart.versions([part_id])), part_id not in self._unread_ids)
 
     def _reach(self, rules: Rules, left_parts: Collection[_Part]) -> tuple[set[bytes], set[_Part]]:
         """Return the records that the named ones lead to, and all parts on the way, including those that are left."""
-        reached_ids, unvisited, parts = set(self._named_ids), list(self._named_ids), set[_Part]()
+        reached_ids, parts = set(self._named_ids), set[_Part]()
+        unvisited = [
+            *self._leftovers,
+            *(part for named in reached_ids for part in self._parts.get(named, ())),
+        ]
         while unvisited:
-            for part in self._parts.get(unvisited.pop(), ()):
-                if getattr(rules, part.kind) != "none":
-                    parts.add(part)
-                    if part not in left_parts:
-                        unvisited += part.record_ids - reached_ids
-                        reached_ids |= part.record_ids
+            if getattr(rules, (part := unvisited.pop()).kind) != "none" and part not in parts:
+                parts.add(part)
+                for part_id in () if part in left_parts else part.record_ids - reached_ids:
+                    reached_ids.add(part_id)
+                    unvisited += self._parts.get(part_id, ())
         return reached_ids, parts
 
     def _is_left(self, part: _Part, rules: Rules, taken_ids: set[bytes]) -> bool:
@@ -211,3 +247,30 @@ class Family:
         return not all(
             self.chart.targets(record_id, name) for name in (*links.attachments, *links.results)
         ) and bool(self.chart.by_author_of(record_id, self._unread_ids))
+
+
+def split_files(chart: ChartLinks, part_ids: Collection[bytes]) -> tuple[list[list[bytes]], frozenset[bytes]]:
+    """Divide parts into the erasure requests for each file with its content, and the remaining parts."""
+    batches, other_ids = list[list[bytes]](), set(part_ids)
+    for part_id in sorted(part_ids):
+        if part_id in other_ids and chart.type_of(part_id) == "Binary":
+            file_ids = chart.with_content(part_id) & other_ids
+            batches += batches_of(chart, file_ids)
+            other_ids -= file_ids
+    return batches, frozenset(other_ids)
+
+
+def batches_of(
+    chart: ChartLinks, record_ids: Collection[bytes], room: int = RECORDS_PER_ERASURE_MAX
+) -> list[list[bytes]]:
+    """Divide records among erasure requests, keeping each chain of versions together. The first has only `room`."""
+    batches, unplaced_ids = [list[bytes]()], set(record_ids)
+    for record_id in sorted(record_ids):
+        history = chart.history(record_id) if record_id in unplaced_ids else []
+        for start in range(0, len(history), VERSIONS_MAX):
+            chain = [version for version in history[start : start + VERSIONS_MAX] if version in unplaced_ids]
+            if chain and len(batches[-1]) + len(chain) > (RECORDS_PER_ERASURE_MAX if batches[1:] else room):
+                batches.append([])
+            batches[-1] += chain
+        unplaced_ids.difference_update(history)
+    return batches

@@ -23,7 +23,12 @@ from consilium.runtime.transient_errors import is_outage
 
 
 async def family_of(
-    session: Session, patient: bytes, record_ids: Collection[bytes], *, only_content: bool = False
+    session: Session,
+    patient: bytes,
+    record_ids: Collection[bytes],
+    *,
+    leftover_ids: Collection[bytes] = (),
+    only_content: bool = False,
 ) -> Family:
     """Find everything that belongs to some records. This decrypts much of the chart, so keep it off the read path.
 
@@ -33,6 +38,7 @@ async def family_of(
         session: The session of the patient, a representative or the author.
         patient: The patient's id.
         record_ids: The records, each of which stands for all its versions.
+        leftover_ids: The known parts of erased records.
         only_content: Whether to look only for content records and listings, which most charts do not have.
 
     Returns:
@@ -42,18 +48,19 @@ async def family_of(
         Refused: `rpc.*` if a record cannot be read at present.
     """
     chart = ChartLinks(await records_of(session.rpc, patient, with_parts=True))
-    named_ids = chart.versions(record_ids)
+    named_ids = chart.versions([*record_ids, *leftover_ids])
     authors = {chart.lines[record_id].author for record_id in named_ids}
     authored_ids = {record_id for record_id in chart.living_ids if chart.lines[record_id].author in authors}
     reader = _Reader(session, patient, chart, named_ids, any(map(is_stored_part, authored_ids)))
     if reader.has_stored_parts or not only_content:
         await reader.read(named_ids)
-    if not only_content or any(links.content_ids for links in chart.links.values()):
+    has_erased = not named_ids <= chart.living_ids and reader.has_stored_parts
+    if not only_content or has_erased or any(links.content_ids for links in chart.links.values()):
         await reader.read(authored_ids)
-    family = await asyncio.to_thread(Family, chart, record_ids)
+    family = await asyncio.to_thread(Family, chart, record_ids, leftover_ids)
     # Only a file or a result can be shared with another author's record.
     if (family.files or family.results) and not only_content and await reader.read(chart.living_ids):
-        family = await asyncio.to_thread(Family, chart, record_ids)
+        family = await asyncio.to_thread(Family, chart, record_ids, leftover_ids)
     return family
 
 

@@ -12,7 +12,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.client.content_ids import content_ids_in, is_content, is_listing
+from consilium.client.content_ids import content_ids_in, is_content, is_listing, listing_id
+from consilium.client.continuations import chain_from
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.crypto.listing_types import described_type
 from consilium.client.documents.listings import objects_in, parse_object
@@ -97,6 +98,22 @@ class ChartLinks:
                 version_ids.add(record_id)
                 unvisited += [self.lines[record_id].later, self._earlier_ids.get(record_id)]
         return version_ids
+
+    def history(self, record_id: bytes) -> list[bytes]:
+        """Return a record's versions, oldest first."""
+        return sorted(
+            self.versions([record_id]), key=lambda version: len(chain_from(version, self._earlier_ids))
+        )
+
+    def with_content(self, record_id: bytes) -> frozenset[bytes]:
+        """Return a record's living versions with their content records and listings."""
+        version_ids = self.versions([record_id])
+        content_ids = (
+            content for version in version_ids for content in self.links.get(version, Links()).content_ids
+        )
+        return self.living_ids & self.by_author_of(
+            record_id, [*version_ids, *map(listing_id, version_ids), *content_ids]
+        )
 
     def unread_ids(self) -> set[bytes]:
         """Return the living records whose links are unknown."""

@@ -45,7 +45,7 @@ async def erase(care, requester, payload=LETTER):
     result = await erasure.request(
         requester, "recorded-in-error", patient=care.petra.identity, record_ids=[payload.record]
     )
-    return result, SCAN.record in (await erasure.status(requester, result[0].erasure)).records
+    return result, SCAN.record in result.erased_parts
 
 
 async def test_a_guardian_keeps_the_file_of_a_sensitive_record(care):
