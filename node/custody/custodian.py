@@ -14,6 +14,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
@@ -39,6 +40,7 @@ from consilium.client.crypto.release import (
 from consilium.client.crypto.segments import make_segment_partial
 from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
 from consilium.client.operations.charts.access import REPLACED, release_digest
+from consilium.client.operations.consent.withholding_conditions import is_withholding
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import Released
 from consilium.client.wallet import Wallet
@@ -50,7 +52,7 @@ from consilium.contracts.access.access import (
 from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
 from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.custody import managed
-from consilium.contracts.kernel.conditions import Conditions
+from consilium.contracts.kernel.conditions import Conditions, RecordFacts
 from consilium.contracts.people import identity
 from consilium.contracts.records import records, sharings
 from consilium.contracts.writing.segments import Segment
@@ -61,6 +63,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.release_page import Page, PermittedRecord, decode_position, encode_position
 from consilium.node.custody.replaced_records import ReplacedRecords
+from consilium.node.custody.withheld_parts import Described, WithheldParts
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import WALLET, StagedShare
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
@@ -147,6 +150,13 @@ class ReleasedFile(NamedTuple):
     size: int
 
 
+class _OwedConditions(NamedTuple):
+    """The decrypted conditions of a verdict, and the facts of the withheld record to which each part belongs."""
+
+    by_digest: dict[bytes, Conditions]
+    withheld_owners: Mapping[bytes, RecordFacts]
+
+
 class ShareCache:
     """A thread-safe in-memory cache of decrypted key shares. The eraser also removes entries from it."""
 
@@ -230,6 +240,7 @@ class Custodian:
         self._received_store = received_store
         self._suspect_share = suspect_share
         self._is_withheld = is_withheld
+        self._withheld_parts = WithheldParts()
         self._envelopes = envelopes
         # Check once, because a runtime protocol check takes longer than reading an envelope.
         self._chunked_vault = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
@@ -595,7 +606,7 @@ class Custodian:
         decision: Decision,
         state: StateReader,
         now_ms: int,
-        conditions: dict[bytes, Conditions] | None,
+        conditions: _OwedConditions | None,
         replaced: ReplacedRecords,
     ) -> bool:
         """Permit a record if the reader may have it and this custodian holds it. Return False if the page has no space.
@@ -709,7 +720,7 @@ class Custodian:
         verdict: Verdict,
         state: StateReader,
         now_ms: int,
-        conditions: dict[bytes, Conditions] | None,
+        conditions: _OwedConditions | None,
     ) -> bool:
         """Return whether the patient's consent conditions, if any, permit releasing this record."""
         if conditions is None:
@@ -718,11 +729,14 @@ class Custodian:
             head, context, self._wallet.encryption, self._handed_key(record.envelope)
         )
         record_facts = facts_of(context.author, header.fields)
-        return access.permits_record(state, decision, verdict, now_ms, record_facts, conditions)
+        return all(
+            access.permits_record(state, decision, verdict, now_ms, facts, conditions.by_digest)
+            for facts in {record_facts, conditions.withheld_owners.get(context.record, record_facts)}
+        )
 
     def _conditions(
         self, state: StateReader, decision: Decision, verdict: Verdict, now_ms: int
-    ) -> dict[bytes, Conditions] | None:
+    ) -> _OwedConditions | None:
         """Return the decrypted consent conditions that the verdict depends on, or None if there are none.
 
         Raises Refused `custodian.no_conditions` if they are not stored here, so that the release fails closed.
@@ -738,7 +752,38 @@ class Custodian:
             conditions_by_digest[digest] = open_conditions(
                 raw, digest, self._chain_id, consent_ids, self._wallet.encryption, self._handed_key(digest)
             )
-        return conditions_by_digest
+        withholding_conditions = [
+            condition
+            for digest, (consent_id, *_) in consents_by_digest.items()
+            if (consent := CONSENTS.get(state, consent_id)) and is_withholding(consent)
+            for condition in conditions_by_digest[digest].conditions
+        ]
+        if not withholding_conditions or verdict.patient is None:
+            return _OwedConditions(conditions_by_digest, {})
+        record_ids: list[bytes] = []
+        account = records.PATIENTS.get(state, verdict.patient)
+        with suppress(Refused):  # A custodian without a node cannot list a compartment.
+            for compartment in account.compartments if account else ():
+                record_ids += self._ledger.records_in(verdict.patient, compartment)
+        owners = self._withheld_parts.of(
+            verdict.patient, record_ids, partial(self._describe, state), withholding_conditions
+        )
+        return _OwedConditions(conditions_by_digest, owners)
+
+    def _describe(self, state: StateReader, record_id: bytes) -> Described | None:
+        """Return what a record's header says, or None if the record is erased, or not held by this custodian."""
+        record, is_erased = records.known_record(state, record_id)
+        if record is None or is_erased:
+            return None
+        context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
+        try:
+            head, _ = self._read_head(record)
+            header = open_header_as_custodian(
+                head, context, self._wallet.encryption, self._handed_key(record.envelope)
+            )
+        except Refused:
+            return None
+        return Described(facts_of(record.author, header.fields), record.bundle)
 
     def _handed_key(self, digest: bytes) -> bytes | None:
         return None if self._received_store is None else self._received_store.handed_key(digest)

@@ -104,3 +104,51 @@ async def test_withholding_a_report_also_withholds_the_result_with_its_text(two_
     assert b"Penicillin" in content
     assert b"Wrist X-ray" not in content
     assert b"Old fracture" not in content
+
+
+async def test_a_patient_withholds_a_stay_but_keeps_her_allergy_shared(two_nodes, visitor) -> None:
+    cluster, page, ada = two_nodes, visitor.page, two_nodes.patient
+    stay_id = "5e0b1c52-7d55-4c0e-9a57-3f1f4c1a2b02"
+    link = {"encounter": {"reference": f"urn:uuid:{stay_id}"}}
+    stay = {
+        "resourceType": "Encounter",
+        "id": stay_id,
+        "status": "finished",
+        "class": {"code": "IMP"},
+        "type": [{"text": "Wrist surgery"}],
+        "subject": PATIENT,
+        "period": {"start": "2026-03-09", "end": "2026-03-12"},
+    }
+    results = [
+        {"resourceType": "Observation", "status": "final", "subject": PATIENT, "code": {"text": name}}
+        | {"effectiveDateTime": day}
+        for name, day in (
+            *((f"Ward test {number}", "2026-03-10") for number in range(20)),
+            ("Old test", "2025-01-10"),
+        )
+    ]
+    await import_chart(cluster, stay, allergy("Penicillin") | link, *results)
+    clinic = cluster.session(1)
+    await sdk.consent.grant(ada, clinic.identity, ["TREAT"], not_after_ms=await ada.tip_ms() + DAY_MS)
+
+    async def shared_words() -> set[str]:
+        await cluster.wait_level()
+        chart = await sdk.charts.read_chart(clinic, cluster.clients, "TREAT", ada.identity)
+        content = b"".join(bytes(record.payload) for record in chart).decode()
+        return {word for word in ("Wrist surgery", "Ward test", "Old test", "Penicillin") if word in content}
+
+    await visitor.log_in(cluster, ada.wallet, "records/encounters")
+    line = page.locator("cs-entry:visible", has=page.locator("summary", has_text="Wrist surgery")).first
+    await line.locator("summary").first.click()
+    await line.get_by_role("button", name="Withhold this whole stay").click()
+    dialog = page.get_by_role("dialog")
+    await dialog.get_by_text("21 records are withheld").wait_for()
+    await dialog.get_by_text("Penicillin").wait_for()
+    await dialog.get_by_role("button", name="Withhold it").click()
+    await line.get_by_role("button", name="Share it again").wait_for()
+    assert await shared_words() == {"Old test", "Penicillin"}
+    await line.get_by_role("button", name="Share it again").click()
+    await dialog.get_by_text("21 records are shared again").wait_for()
+    await dialog.get_by_role("button", name="Share it again").click()
+    await line.get_by_role("button", name="Withhold this whole stay").wait_for()
+    assert await shared_words() == {"Wrist surgery", "Ward test", "Old test", "Penicillin"}

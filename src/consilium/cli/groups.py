@@ -33,6 +33,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Consent": {
         "consent": "Grant, revoke, list, import and export consents.",
         "sharing": "Record patients' choices about sharing, and review matches.",
+        "withholding": "Withhold records or a whole stay, and share them again.",
         "guest": "Share records by link with a person who has no account.",
         "access": "Show the access log and the accounting of disclosures.",
         "preferences": "Show and set a patient's emergency and opt-out preferences.",
@@ -116,6 +117,7 @@ MODULES: Final = {
     "teams": "identity.teams",
     "terminology": "node.terminology",
     "treatment": "consent.treatment",
+    "withholding": "consent.withholding",
     "witnesses": "network.witnesses",
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""

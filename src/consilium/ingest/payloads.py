@@ -18,10 +18,13 @@ from consilium.client.crypto.envelope import (
     HeaderFields,
     reference_tag,
 )
+from consilium.client.crypto.part_tags import visit_name, with_part_tags
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import new_id
 from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
+from consilium.formats.fhir.display import select
 from consilium.formats.fhir.strict_json import parse_validated
+from consilium.formats.fhir.values import parts
 from consilium.ingest.classification.classifier import NOT_PART2, Author, Classified, authors_of, classify
 from consilium.ingest.classification.contained import extract_contained
 from consilium.ingest.classification.letters import SCREENED_LABEL
@@ -144,7 +147,7 @@ def header_of(
     related_references = [
         references_by_url.get(reference, reference) for reference in _related_references(resource)
     ]
-    return HeaderFields(
+    header = HeaderFields(
         resource_type=entry.resource_type,
         # An overlong id or URL is omitted. The header is only needed for enforcing consent conditions.
         resource_id=resource_id if len(resource_id) <= RESOURCE_ID_CHARS_MAX else "",
@@ -159,6 +162,7 @@ def header_of(
         or len(labels) > LABELS_MAX
         or max(len(authors), len(related_references)) > REFERENCES_MAX,
     )
+    return with_part_tags(header, resource)
 
 
 def repair_label(record_id: bytes) -> str:
@@ -202,4 +206,6 @@ def _related_references(resource: Mapping[str, Any]) -> list[str]:
             for link in links if isinstance(links, list) else []:
                 if isinstance(link, dict) and isinstance(link.get("reference"), str):
                     references.append(link["reference"])
+    for path in ("encounter.identifier", "context.identifier", "context.encounter.identifier"):
+        references += map(visit_name, parts(select(resource, path)))
     return list(dict.fromkeys(references))

@@ -96,6 +96,7 @@ from consilium.client.operations.records import (
     studies,
     writing,
 )
+from consilium.client.operations.withholding import withholding
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import (
@@ -199,6 +200,7 @@ __all__ = [
     "treatment",
     "unlinking",
     "wait_until_visible",
+    "withholding",
     "writing",
 ]
 
@@ -404,6 +406,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "summaries": "place emergency summaries, and open them without a quorum",
     "teams": "manage an institution's teams",
     "treatment": "attest and end treatment relationships",
+    "withholding": "withhold records or a whole stay from other institutions, and share them again",
     "unlinking": "unlink accounts, and assign the records made while they were linked",
     "writing": "authorise writing to a chart, and confirm or hide records written without a basis",
 }

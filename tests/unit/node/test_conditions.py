@@ -21,7 +21,7 @@ from consilium.contracts.kernel.conditions import Condition
 from consilium.gateway.consent.intake import take_consent
 from consilium.ingest.consent.fhir_import import Known
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import MemoryNetwork, code_of, empty_network
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.unit.node.conditions_fixtures import imported
 
 FOREVER = consenting.FOREVER
@@ -250,18 +250,15 @@ async def test_a_withheld_record_leaves_the_general_consent_but_a_wider_denial_d
 
 
 @pytest.mark.integration
-async def test_one_withheld_record_too_many_is_refused_and_the_chart_stays_readable(
+async def test_more_withheld_records_than_the_ledger_has_places_leave_the_chart_readable(
     care: MemoryNetwork,
 ) -> None:
-    record_id = (await imported(care)).records[0]
+    withheld_id, record_id = (await imported(care)).records[:2]
     await consenting.grant_provisions(care.patient, [provision(care)])
-    headers = [
-        HeaderFields("DocumentReference", str(number), "text/plain")
-        for number in range(consent.CONSENTS_PER_GRANTEE_MAX + 1)
-    ]
-    for header in headers[:-1]:
-        await consenting.withhold(care.patient, record_id, header)
-    assert await code_of(consenting.withhold(care.patient, record_id, headers[-1])) == "consent.too_many"
+    for number in range(consent.CONSENTS_PER_GRANTEE_MAX + 1):
+        header = HeaderFields("DocumentReference", str(number), "text/plain")
+        await consenting.withhold(care.patient, withheld_id, header)
+        await care.catch_up()
     await care.catch_up()
     request = await access.request(care.south, "TREAT", record_ids=[record_id])
     assert [record.record for record in await access.fetch(care.south, request, care.rpc)] == [record_id]

@@ -14,6 +14,7 @@ import "../parts/refusal.js";
 import { SourceController } from "../records/controller.ts";
 import type { ChartSource } from "../records/source.ts";
 import { walletSource } from "../records/wallet-source.ts";
+import "../records/withhold.ts";
 import type { PortalChart } from "./context.ts";
 import { loadPrescriptions } from "./prescriptions.ts";
 import type { Tab } from "./sections.ts";
@@ -90,7 +91,7 @@ customElements.define("cs-records", class extends PatientPage {
   }
 
   override render(): TemplateResult {
-    return this.chart(RECORD_TABS.find((tab) => tab === this.path[0]) ?? RECORD_TABS[0], true);
+    return html`<cs-withheld-parts .source=${this.source}></cs-withheld-parts>${this.chart(RECORD_TABS.find((tab) => tab === this.path[0]) ?? RECORD_TABS[0], true)}`;
   }
 });
 

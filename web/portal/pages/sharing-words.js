@@ -35,11 +35,11 @@ export const untilText = (until) =>
 export function consentText(consent, facts) {
   const { effect, compartments, purposes, until, provisions } = consent;
   const isPlain = effect === "deny" && compartments === null;
-  const isWithheld = provisions.length === 1 && provisions[0].conditional && provisions[0].actors === null;
+  const isWithheld = provisions.every((one) => one.effect === "deny" && one.conditional && one.actors === null);
   const kind = effect === "permit" ? "permit" : isWithheld ? "withheld" : isPlain ? "deny.all" : "deny";
   const what = whatText(facts, compartments);
   return { key: `sharing.${kind}`, what: effect === "permit" && provisions[0].conditional ? t("sharing.selected", { what }) : what, why: whyText(purposes),
-    until: untilText(until) + (provisions.length > 1 ? ` ${t("sharing.exceptions")}` : "") };
+    until: untilText(until) + (provisions.length > 1 && !isWithheld ? ` ${t("sharing.exceptions")}` : "") };
 }
 
 /**

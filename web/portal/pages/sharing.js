@@ -122,13 +122,14 @@ class Sharing extends Page {
   async #revoke(consent, change) {
     const { facts, session } = this;
     const after = { ...facts, consents: facts.consents.filter((one) => one !== consent) };
+    const withheld = consent.grantee ? nothing : await import("../withholding/dialogs.ts").then(({ recordsUnder }) => recordsUnder(this, consent.consent)).catch(() => nothing);
     const act = async () => {
       if (consent.effect === "deny") await session.requireQuorum(); // Lifting a block is no restriction, although it is a revocation.
       return facts.ownGuests.has(consent.grantee) ? dismiss(session, consent.grantee, this.patient) : revoke(session, consent.consent);
     };
     await this.#sign({ title: t(change), button: t(change), act,
       shows: html`<p>${this.#sentence(consent)}</p><h3>${t("sharing.form.effect")}</h3>
-        ${consent.grantee ? preview(facts, after, consent.grantee, consent.purposes ?? undefined) : nothing}` }, `[data-consent="${consent.consent}"]`);
+        ${consent.grantee ? preview(facts, after, consent.grantee, consent.purposes ?? undefined) : withheld}` }, `[data-consent="${consent.consent}"]`);
   }
 
   async #endTreatment(treatment) {

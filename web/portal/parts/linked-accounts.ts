@@ -33,8 +33,9 @@ async function otherAccounts(session: Session): Promise<{ accounts: string[]; is
 }
 
 /** Renders the warning. A representative's wallet and a recovered wallet cannot find every link, so they get a general one. */
-export async function linkedAccountsWarning(session: Session, patient: string, action: "block" | "erase"): Promise<unknown> {
-  const { accounts = [], isComplete = false } = (patient === session.identity && (await otherAccounts(session).catch(() => null))) || {};
+export async function linkedAccountsWarning(session: Session, patient: string, action: "block" | "erase" | "withhold", coveredIds: string[] = []): Promise<unknown> {
+  const { accounts: allAccounts = [], isComplete = false } = (patient === session.identity && (await otherAccounts(session).catch(() => null))) || {};
+  const accounts = allAccounts.filter((account) => !coveredIds.includes(account));
   if (accounts.length) {
     return html`<p class="linked-accounts"><b>${t(`linked.${action}`)}</b>${accounts.map((account) => html` <span class="code">${account}</span>`)}</p>`;
   }

@@ -24,7 +24,7 @@ const RECONNECT_MS = 3_000;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
 class WalletSource extends ChartSource {
-  readonly #home: WalletHome;
+  readonly home: WalletHome;
   /** The height of the newest event. The worker waits until the state includes it. */
   #height = 0;
   #expiry = 0;
@@ -33,13 +33,13 @@ class WalletSource extends ChartSource {
 
   constructor(reader: Reader, session: Session, patient: string, home: WalletHome) {
     super(reader, session, patient, "PATRQT");
-    this.#home = home;
+    this.home = home;
   }
 
   protected async load(signal: AbortSignal): Promise<void> {
     await this.#started.catch(() => {}); // `watch` reports the error.
     const known = this.records.map((record) => record.recordId);
-    const request = { ...this.#home.forWorker, patient: this.patient, known, height: this.#height };
+    const request = { ...this.home.forWorker, patient: this.patient, known, height: this.#height };
     let index = new Map<string, RecordMetadata>();
     let failure: Refused | null = null;
     const progress = (report: WorkerReport) => {

@@ -1,53 +1,98 @@
-// <cs-withhold .source .entry> lets a patient withhold one of her records from other institutions, after a warning.
+// <cs-withhold .source .entry> lets a patient withhold a record or a whole stay from other institutions, and share it again.
+// <cs-withheld-parts .source> offers to withhold the parts that an earlier choice has left out.
 
 import { html, nothing } from "lit";
 import type { Entry } from "../../clinical/index.ts";
+import type { Home } from "../home.js";
 import { t } from "../parts/language.js";
-import { sign } from "../parts/sign.js";
+import "../parts/refusal.js";
+import type * as Dialogs from "../withholding/dialogs.ts";
 import { SourceElement } from "./source-element.ts";
-import type { SourceRecord } from "./source.ts";
+import type { ChartSource, SourceRecord } from "./source.ts";
 
-/** Returns the names by which a consent's condition can select a record. */
-function namesOf({ fullUrl, resource }: SourceRecord): string[] {
-  return [fullUrl ?? "", resource.id ? `${resource.resourceType}/${String(resource.id)}` : ""].filter(Boolean);
+const EVERYBODY = "00".repeat(16);
+const NOTHING_WITHHELD = { recordIds: [], complete: null };
+
+type Withheld = Awaited<ReturnType<typeof Dialogs.withheldIn>>;
+
+/** What each chart withholds, for as long as its records and its patient's denials stay the same. */
+const known = new WeakMap<ChartSource, { records: unknown; consentIds: string; withheld: Promise<Withheld> }>();
+const changes = new EventTarget();
+
+async function withheldIn(source: ChartSource): Promise<Withheld> {
+  const consentIds = String((await source.session.state("grants", source.patient, EVERYBODY))?.consents ?? "");
+  if (!consentIds) return NOTHING_WITHHELD;
+  const earlier = known.get(source);
+  if (earlier?.records === source.records && earlier.consentIds === consentIds) return earlier.withheld;
+  const withheld = import("../withholding/dialogs.ts").then((dialogs) => dialogs.withheldIn(source));
+  known.set(source, { records: source.records, consentIds, withheld });
+  withheld.catch(() => known.delete(source));
+  return withheld;
 }
 
-/** Returns a report's results, which hold its text if it arrived as an HL7 v2 message. */
-function resultsOf(report: SourceRecord, records: readonly SourceRecord[]): SourceRecord[] {
-  const results = Array.isArray(report.resource.result) ? (report.resource.result as { reference?: string }[]) : [];
-  const references = new Set(results.map(({ reference }) => reference));
-  return records.filter((record) => namesOf(record).some((name) => references.has(name)));
-}
+class WithholdingElement extends SourceElement {
+  static override properties = { entry: { attribute: false }, withheld: { state: true }, failure: { state: true }, isBusy: { state: true } };
 
-class WithholdElement extends SourceElement {
-  static override properties = { entry: { attribute: false }, withheldId: { state: true } };
+  declare withheld: Withheld | undefined;
+  declare failure: unknown;
+  declare isBusy: boolean;
 
-  declare entry: Entry<SourceRecord>;
-  declare withheldId: string | undefined;
-
-  override render() {
-    const { record } = this.entry;
-    if (this.source.reader !== "patient" || namesOf(record).length === 0) return nothing;
-    return html`<p class="erase" role="status">${this.withheldId === record.recordId
-      ? html`${t("withhold.done")} <a href="#/sharing">${t("withhold.undo")}</a>`
-      : html`<button class="link" @click=${() => this.#withhold()}>${t("withhold.button")}</button>`}</p>`;
+  override connectedCallback(): void {
+    super.connectedCallback();
+    changes.addEventListener("change", this.#load);
+    void this.#load();
   }
 
-  async #withhold(): Promise<void> {
-    const { source, entry } = this;
-    const files = source.records.filter(({ recordId }) => entry.attachments.some((attachment) => attachment.recordId === recordId));
-    const names = [...new Set([entry.record, ...files, ...resultsOf(entry.record, source.records)].flatMap(namesOf))];
-    const isDone = await sign({
-      title: t("withhold.button"),
-      button: t("withhold.confirm"),
-      danger: true,
-      shows: html`<p><b dir="auto">${entry.title}</b></p><p><strong>${t("withhold.warning")}</strong></p><p>${t("withhold.effect")}</p>`,
-      act: async () => {
-        const { withhold } = await import("../../client/conditional-consents.ts");
-        await withhold(source.session, entry.record.recordId, names);
-      },
-    });
-    if (isDone) this.withheldId = entry.record.recordId;
+  override disconnectedCallback(): void {
+    super.disconnectedCallback();
+    changes.removeEventListener("change", this.#load);
+  }
+
+  readonly #load = async (): Promise<void> => {
+    if (this.source.reader !== "patient") return;
+    await this.source.whenLoaded();
+    this.withheld = await withheldIn(this.source).catch(() => this.withheld); // An action reports the error.
+  };
+
+  protected button(label: string, act: (dialogs: typeof Dialogs) => Promise<boolean>): unknown {
+    const run = async () => {
+      if (this.isBusy) return;
+      [this.isBusy, this.failure] = [true, null];
+      try {
+        if (await act(await import("../withholding/dialogs.ts"))) changes.dispatchEvent(new Event("change"));
+      } catch (error) {
+        this.failure = error;
+      }
+      this.isBusy = false;
+    };
+    return html`<button class="link" aria-disabled=${this.isBusy ? "true" : "false"} @click=${run}>${t(label)}</button>`;
+  }
+
+  protected get problem(): unknown {
+    return this.failure ? html`<cs-refusal .error=${this.failure}></cs-refusal>` : nothing;
+  }
+}
+
+class WithholdElement extends WithholdingElement {
+  declare entry: Entry<SourceRecord>;
+
+  override render() {
+    const { source, entry: { recordId, type, record } } = this;
+    if (source.reader !== "patient" || !(record.fullUrl || record.resource.id)) return nothing;
+    const { home } = source as ChartSource & { home: Home };
+    const isWithheld = this.withheld?.recordIds.includes(recordId);
+    const [withhold, share] = type === "Encounter"
+      ? [this.button("withhold.stay", (dialogs) => dialogs.withholdStay(source, home, recordId)), this.button("withhold.share", (dialogs) => dialogs.shareStay(source, home, recordId))]
+      : [this.button("withhold.button", (dialogs) => dialogs.withholdRecord(source, recordId)), this.button("withhold.share", (dialogs) => dialogs.shareRecord(source, recordId))];
+    return html`<p class="erase" role="status">${isWithheld ? html`${t("withhold.done")} ${share}` : withhold}</p>${this.problem}`;
   }
 }
 customElements.define("cs-withhold", WithholdElement);
+
+class WithheldPartsElement extends WithholdingElement {
+  override render() {
+    const complete = this.withheld?.complete;
+    return complete ? html`<p class="chart-notice strong">${t("withhold.missing")} ${this.button("withhold.complete", complete)}</p>${this.problem}` : nothing;
+  }
+}
+customElements.define("cs-withheld-parts", WithheldPartsElement);

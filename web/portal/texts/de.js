@@ -188,6 +188,7 @@ export default {
   "erase.all.button": "Alles löschen …",
   "linked.block": "Das Portal kann in Ihren verknüpften Konten niemanden sperren. Öffnen Sie jedes mit seinem Schlüssel, und wiederholen Sie die Sperre dort:",
   "linked.erase": "In Ihren verknüpften Konten wird nichts gelöscht. Öffnen Sie jedes mit seinem Schlüssel, und wiederholen Sie die Löschung dort:",
+  "linked.withhold": "Dies gilt nicht für diese anderen Konten. Öffnen Sie jedes mit seinem eigenen Schlüssel, und wiederholen Sie den Schritt dort:",
   "linked.unknown": "Falls dieses Konto mit einem anderen verknüpft ist, wiederholen Sie diesen Schritt dort.",
   "erase.sure": "Was das bedeutet",
   "erase.whose": "Sie löschen Daten von: {name}",

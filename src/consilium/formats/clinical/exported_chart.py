@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from consilium.formats.clinical.decisions import decision_of
-from consilium.formats.clinical.medications import medication_list, read_medications
+from consilium.formats.clinical.medications import MedicationGroup, medication_list, read_medications
 from consilium.formats.clinical.records import Finder
 from consilium.formats.clinical.states import MedicationStates
 from consilium.formats.clinical.substance_names import medication_keys
@@ -53,6 +53,14 @@ def with_states(exported: Sequence[ExportedRecord], now_ms: int) -> list[Resourc
     states = MedicationStates(records, find, now, lambda entry: entry.is_confirmed)
     overruled_ids = {id(record.resource) for record in records if states.overruling(record)}
     return [_tagged(entry.resource, is_overruled=id(entry.resource) in overruled_ids) for entry in exported]
+
+
+def medication_groups(
+    exported: Sequence[ExportedRecord], now_ms: int
+) -> list[MedicationGroup[ExportedRecord]]:
+    """Return the medicines of a chart, as if all its records were confirmed."""
+    find, now = _finder(exported), date_at(now_ms)
+    return medication_list(read_medications(exported, find, now), find, now).groups
 
 
 def _finder(exported: Sequence[ExportedRecord]) -> Finder:

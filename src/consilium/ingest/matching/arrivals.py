@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
+from consilium.client.crypto.part_tags import with_part_tags
 from consilium.client.operations.records.records import Payload
 from consilium.ingest.matching import retimed_corrections
 from consilium.ingest.matching.conversions import pair_conversions
@@ -148,7 +149,8 @@ def conversion_pairs(index: RecordIndex, arrivals: Sequence[Arrival]) -> dict[in
 def rewritten(fingerprinter: Fingerprinter, arrival: Arrival, raw: bytes) -> Arrival:
     """Return an incoming resource with other content."""
     fingerprint = fingerprinter.rewritten(arrival.new, arrival.payload.header, raw)
-    return arrival._replace(payload=replace(arrival.payload, raw=raw), new=fingerprint)
+    header = with_part_tags(arrival.payload.header, parse(raw))
+    return arrival._replace(payload=replace(arrival.payload, raw=raw, header=header), new=fingerprint)
 
 
 def rival_results(

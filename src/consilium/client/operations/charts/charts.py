@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -23,7 +24,7 @@ from consilium.client.operations.charts.access import (
     Withheld,
 )
 from consilium.client.operations.charts.decisions import ENDED, FROM_LEDGER, Decisions
-from consilium.client.operations.network.history import records_of
+from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -48,6 +49,7 @@ Custodians = RpcClient | Sequence[RpcClient]
 SLICE_RECORDS: Final = access.RECORDS_PER_REQUEST_MAX
 WHOLE_BYTES_MAX: Final = listings.WHOLE_BYTES_MAX
 """The largest envelope that is decrypted in memory if the caller can stream larger ones to files."""
+NAMED_OWN_RECORDS_MAX: Final = 16
 WITHHELD_SLICES_MAX: Final = 4
 """Reading stops after this many consecutive slices in which every allowed record was withheld, because the custodian
 is then at fault.
@@ -261,6 +263,35 @@ async def read_records(
 
 
 _Outcome = tuple[Asked, Slice | Refused]
+
+
+async def read_own_records(session: Session, lines: Collection[RecordLine]) -> AsyncIterator[Slice]:
+    """Read records of the session's patient as `read_records` does, but with less of her quota.
+
+    A decision stores every id that it names, so many records are requested by their compartments. The slices can
+    therefore have other records too.
+
+    Args:
+        session: The patient's session.
+        lines: The records.
+
+    Yields:
+        One slice per access decision.
+
+    Raises:
+        Refused: as `read_records`.
+    """
+    unread_ids = dict.fromkeys(line.record for line in lines)
+    if len(unread_ids) > NAMED_OWN_RECORDS_MAX:
+        compartments = sorted({line.compartment for line in lines})
+        access_request = await reading.request(session, "PATRQT", compartments=compartments)
+        with suppress(Refused):  # The request by name reports what still fails.
+            opened = (await _fetch_slice(session, (), access_request, 0.0, with_files=True)).opened
+            yield Slice(access_request, opened)
+            for record in opened:
+                unread_ids.pop(record.record, None)
+    async for slice_ in read_records(session, (), "PATRQT", list(unread_ids)):
+        yield slice_
 
 
 class _Prefetcher:

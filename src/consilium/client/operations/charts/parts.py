@@ -76,6 +76,7 @@ class _Reader:
         has_stored_parts: bool,
     ) -> None:
         self._session, self._chart, self.has_stored_parts = session, chart, has_stored_parts
+        self._is_patient = session.identity == patient
         named_lines = [chart.lines[record_id] for record_id in named_ids]
         self._is_author = session.identity != patient and all(
             line.author == session.identity for line in named_lines
@@ -105,10 +106,16 @@ class _Reader:
         if self._is_author:
             await in_parts(list(owner_by_id), partial(self._read_as_author, owner_by_id))
             return bool(owner_by_id)
+        slices = (
+            charts.read_own_records(self._session, [chart.lines[record_id] for record_id in owner_by_id])
+            if self._is_patient
+            else charts.read_records(self._session, (), "PATRQT", list(owner_by_id))
+        )
         try:
-            async for part in charts.read_records(self._session, (), "PATRQT", list(owner_by_id)):
+            async for part in slices:
                 for record in part.opened:
-                    await self._note(owner_by_id[record.record], record.header.fields, record.payload)
+                    if owner_id := owner_by_id.get(record.record):
+                        await self._note(owner_id, record.header.fields, record.payload)
                 for withheld in part.withheld:
                     self._note_failure(owner_by_id.get(withheld.record or b""), withheld.refusal)
         except Refused as refusal:

@@ -16,11 +16,9 @@ from consilium.client.content_ids import content_ids_in, is_content, is_listing,
 from consilium.client.continuations import chain_from
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.crypto.listing_types import described_type
+from consilium.client.crypto.part_tags import ORIGINAL_TITLE as ORIGINAL_TITLE
 from consilium.client.documents.listings import objects_in, parse_object
 from consilium.client.operations.network.history import RecordLine
-
-ORIGINAL_TITLE: Final = "The original of records that were made from it"
-"""The attachment title that marks an HL7 v2 or C-CDA original, also one from an earlier release."""
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
 _NARRATIVE_URL: Final = re.compile(r"""(?:src|href)=["']([^"']+)""")

@@ -14,7 +14,7 @@ from typing import Final
 
 from consilium.client.certified_state import judge_in_rounds
 from consilium.client.events import wait_until_visible
-from consilium.client.operations.consent.consent import is_withholding
+from consilium.client.operations.consent.withholding_conditions import is_withholding
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
 from consilium.contracts.access.decision import Question, decide

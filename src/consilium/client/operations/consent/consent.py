@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from typing import Final, Literal
+from dataclasses import replace
+from typing import Final, Literal, cast
 
 import msgspec
 
 from consilium.client.crypto.envelope import HeaderFields
-from consilium.client.crypto.obligations import facts_of, seal_conditions
-from consilium.client.crypto.sharing import CUSTODIANS_MAX
-from consilium.client.custody import institutions
-from consilium.client.custody.fanout import send_to_all
+from consilium.client.operations.consent import conditional_consents
+from consilium.client.operations.consent.conditional_consents import (
+    NewConsent,
+    custodian_keys as custodian_keys,
+)
+from consilium.client.operations.consent.withholding_conditions import (
+    WITHHELD_PURPOSES as WITHHELD_PURPOSES,
+    is_withholding as is_withholding,
+    lasting_name,
+    naming,
+)
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id
@@ -32,8 +39,6 @@ FOREVER: Final = UINT_MAX
 """The end time of a consent that lasts until it is revoked."""
 EVERYTHING: Final = "everything"
 """Selects all of a patient's compartments, including the sensitive ones."""
-WITHHELD_PURPOSES: Final = ("HMARKT", "HOPERAT", "HPAYMT", "HRESCH", "PUBHLTH", "TREAT")
-"""Every purpose except the patient's own requests."""
 
 
 async def grant(
@@ -117,44 +122,21 @@ async def grant_provisions(
     Raises:
         Refused: `consent.*`, and as `Session.submit`.
     """
-    consent_id = identifier or new_id()
-    patient_id = patient or session.identity
-    conditions_digest = None
-    if conditions:
-        custodians = await _custodians_of(session, patient_id)
-        recipient_keys = await custodian_keys(session, patient_id)
-        if len(recipient_keys) < CUSTODIANS_MAX:
-            recipient_keys.append((await session.identity_of(patient_id)).encryption_key)
-        sealed_conditions, conditions_digest = seal_conditions(
-            session.chain_id, consent_id, conditions, recipient_keys
-        )
-        is_stored_locally = await _store_conditions(session.rpc, sealed_conditions)
-        for vault in vaults:
-            await vault.put_envelopes([sealed_conditions])
-    body = consent.GrantConsent(
-        consent=consent_id,
-        patient=patient_id,
-        provisions=list(provisions),
-        obligations=conditions_digest,
-        source=source,
-        transferable=transferable,
-        countersignature=countersignature,
+    new_consent = NewConsent(
+        identifier or new_id(), provisions, conditions, source, transferable, countersignature
     )
-    committed = await session.submit([operation("consent.grant", body)])
-    if conditions:
-        unconfirmed_custodians = await _deliver_conditions(
-            session, consent_id, sealed_conditions, committed, custodians, vaults, is_stored_locally
-        )
-        if unconfirmed_custodians:
-            on_undelivered(unconfirmed_custodians)
-    return consent_id, committed
+    committed = await conditional_consents.grant_conditional(
+        session, [new_consent], patient=patient, vaults=vaults, on_undelivered=on_undelivered
+    )
+    return new_consent.id, committed
 
 
 async def withhold(session: Session, record: bytes, header: HeaderFields) -> tuple[bytes, Committed]:
-    """Withhold one of the patient's records, with its later versions, from other institutions.
+    """Withhold one of the patient's records, with its versions and parts, from other institutions.
 
     Alerts then miss the record. Its author, the patient, her representatives and emergency access can still read it.
-    Revoke the returned consent to share the record again.
+    Revoke the returned consent to share the record again. If she withholds more than 14 times, later denials replace
+    that consent, and `withholding.plan_sharing` undoes the choice.
 
     Args:
         session: The patient's session.
@@ -167,82 +149,17 @@ async def withhold(session: Session, record: bytes, header: HeaderFields) -> tup
     Raises:
         Refused: `erasure.unknown_record` if the record is unknown or has no name, and as `grant_provisions`.
     """
+    from consilium.client.operations.withholding import withholding
+
     anchored_record = await session.state(records.RECORDS, record)
-    if anchored_record is None or not (names := facts_of(anchored_record.author, header).instances):
+    if anchored_record is None or not (name := lasting_name(header)):
         raise Refused(
             "erasure.unknown_record", f"record {record.hex()} is unknown, or has neither a URL nor an id"
         )
-    condition = Condition(0, instances=list(names), institutions=[anchored_record.author])
-    return await grant_provisions(session, [_withholding_provision()], conditions=[condition])
-
-
-def is_withholding(stored_consent: consent.Consent) -> bool:
-    """Return whether a consent has the form that `withhold` gives it. Its condition is encrypted and is not checked.
-
-    Args:
-        stored_consent: A consent from the ledger's state.
-
-    Returns:
-        True if its only provision is the denial that withholds single records.
-    """
-    return list(stored_consent.provisions) == [_withholding_provision()]
-
-
-def _withholding_provision() -> consent.Provision:
-    return consent.Provision(
-        depth=0,
-        effect=consent.DENY,
-        actors=None,
-        purposes=list(WITHHELD_PURPOSES),
-        compartments=None,
-        not_before=0,
-        not_after=FOREVER,
-        conditional=True,
-    )
-
-
-async def _store_conditions(rpc: RpcClient, sealed_conditions: bytes) -> bool:
-    """Store conditions on the session's node. Return False if the caller lacks its token, as a patient usually does."""
-    try:
-        await rpc.put_envelopes([sealed_conditions])
-    except Refused as refusal:
-        if refusal.code != "rpc.unauthorised":
-            raise
-        return False
-    return True
-
-
-async def _deliver_conditions(
-    session: Session,
-    consent_id: bytes,
-    sealed_conditions: bytes,
-    committed: Committed,
-    custodians: Sequence[bytes],
-    vaults: Sequence[RpcClient],
-    is_stored_locally: bool,
-) -> list[bytes]:
-    """Send a granted consent's conditions to the patient's custodians. Return those that did not confirm them."""
-    delivered_to: set[bytes] = set()
-
-    async def send(institution: bytes, client: RpcClient) -> None:
-        if client is not session.rpc or not is_stored_locally:
-            await client.wait(committed.id)
-            await client.ask(
-                "custodian.conditions", {"consent": consent_id.hex(), "sealed": sealed_conditions}, dict
-            )
-        delivered_to.add(institution)
-
-    # The consent is on the ledger by now, so no error from here on may look like a failure to grant it.
-    with suppress(Refused):
-        delivered_to.update((await institutions.probe(vaults)).clients)
-        clients = await institutions.discover(session.rpc)
-        pending_clients = {
-            custodian: clients[custodian]
-            for custodian in custodians
-            if custodian in clients and custodian not in delivered_to
-        }
-        await send_to_all(pending_clients, send, lambda _: True, can_spare=lambda _: True)
-    return [custodian for custodian in custodians if custodian not in delivered_to]
+    plan = await withholding.plan_records(session, [record])
+    conditions = [*plan.conditions, *naming([(anchored_record.author, name)])]
+    (consent_id, *_), committed = await withholding.apply(session, replace(plan, conditions=conditions))
+    return consent_id, cast(Committed, committed)  # A plan with conditions is always submitted.
 
 
 async def _general_compartment(session: Session) -> bytes:
@@ -250,32 +167,6 @@ async def _general_compartment(session: Session) -> bytes:
         raise Refused("records.not_a_patient", session.identity.hex())
     compartment_id, _, _ = await general_compartment(session, session.identity)
     return compartment_id
-
-
-async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
-    """Return the X25519 keys of all current custodians of the patient's compartments.
-
-    Args:
-        patient: The patient's id.
-
-    Returns:
-        One public key for each custodian. The list is empty if the patient has no compartments.
-    """
-    return [
-        (await session.identity_of(custodian)).encryption_key
-        for custodian in await _custodians_of(session, patient)
-    ]
-
-
-async def _custodians_of(session: Session, patient: bytes) -> list[bytes]:
-    patient_state = await session.state(records.PATIENTS, patient)
-    custodians: dict[bytes, None] = {}
-    for compartment_id in patient_state.compartments if patient_state is not None else []:
-        compartment = await session.state(records.COMPARTMENTS, compartment_id)
-        epoch_key = records.epoch_bytes(compartment.epoch if compartment is not None else 0)
-        epoch = await session.state(records.EPOCHS, compartment_id, epoch_key)
-        custodians.update(dict.fromkeys(epoch.custodians if epoch is not None else []))
-    return list(custodians)
 
 
 async def revoke(session: Session, identifier: bytes) -> Committed:

@@ -1,0 +1,104 @@
+"""Find the parts of withheld records from their headers, so that a custodian refuses those that no consent names.
+
+For example, Ada withholds a report, and the laboratory later sends a correction with a new result. The new result and
+the new HL7 v2 message are withheld too. Headers from before 0.6.0 name only a report's results, so the patient's own
+client names the other parts of such records.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from consilium.client.crypto.envelope import reference_tag
+from consilium.client.crypto.part_tags import MORE_CONVERTED, converted_tag, file_tag
+from consilium.contracts.kernel.conditions import Condition, RecordFacts, meets
+from consilium.runtime.cache import BoundedCache
+
+CHARTS_CACHED_MAX: Final = 64
+_RESULT_TYPES: Final = ("Observation", "Media")
+
+
+class Described(NamedTuple):
+    """What a record's header says, and the bundle in which the record arrived."""
+
+    facts: RecordFacts
+    bundle: bytes
+
+
+class WithheldParts:
+    """Remembers the headers of the charts in which patients have withheld records. Its method blocks."""
+
+    def __init__(self) -> None:
+        self._charts = BoundedCache[bytes, dict[bytes, Described]](CHARTS_CACHED_MAX)
+        self._lock = threading.Lock()
+
+    def of(
+        self,
+        patient: bytes,
+        record_ids: Iterable[bytes],
+        describe: Callable[[bytes], Described | None],
+        conditions: list[Condition],
+    ) -> dict[bytes, RecordFacts]:
+        """Return `owners_of_parts` for a chart. `describe` returns None if a record's header is not available."""
+        with self._lock:
+            known = self._charts.get(patient, {})
+        chart = {
+            record_id: described
+            for record_id in record_ids
+            if (described := known.get(record_id) or describe(record_id))
+        }
+        with self._lock:
+            self._charts[patient] = chart
+        return owners_of_parts(chart, conditions)
+
+
+def owners_of_parts(
+    chart: Mapping[bytes, Described], conditions: list[Condition]
+) -> dict[bytes, RecordFacts]:
+    """Map each record that is withheld, or is a part of one, to the facts of the withheld record."""
+    ids_by_link: defaultdict[tuple[bytes, bytes], list[bytes]] = defaultdict(list)
+    for record_id, described in chart.items():
+        for link in _links_to(record_id, described):
+            ids_by_link[described.facts.institution, link].append(record_id)
+    owners = {
+        record_id: facts
+        for record_id, (facts, _) in chart.items()
+        if any(meets(condition, facts) for condition in conditions)
+    }
+    unvisited = list(owners)
+    while unvisited:
+        described = chart[record_id := unvisited.pop()]
+        for link in _links_from(described):
+            for part_id in ids_by_link.pop((described.facts.institution, link), ()):
+                if part_id not in owners:
+                    owners[part_id] = owners[record_id]
+                    unvisited.append(part_id)
+    return owners
+
+
+def _links_to(record_id: bytes, described: Described) -> Iterator[bytes]:
+    """Yield the links by which a record can be reached as a version, a result, a file or an original."""
+    facts = described.facts
+    yield from (b"version" + name for name in facts.instances)
+    if facts.resource_type in _RESULT_TYPES:
+        yield from (b"named" + name for name in facts.instances)
+    elif facts.resource_type == "Binary":
+        names = (*facts.instances, reference_tag(f"Binary/{record_id.hex()}"))
+        yield from (b"file" + file_tag(name) for name in names)
+    elif facts.resource_type == "DocumentReference":
+        yield from (b"holds" + tag for tag in facts.related)
+        if MORE_CONVERTED in facts.related:
+            yield b"bundle" + described.bundle
+
+
+def _links_from(described: Described) -> Iterator[bytes]:
+    facts = described.facts
+    for name in facts.instances:
+        yield from (b"version" + name, b"holds" + converted_tag(name))
+    yield from (b"file" + tag for tag in facts.related)
+    if facts.resource_type == "DiagnosticReport":
+        yield from (b"named" + tag for tag in facts.related)
+    yield b"bundle" + described.bundle
