@@ -8,7 +8,7 @@ import { loadSodium } from "../../web/client/sodium.js";
 type Case = { lines: (Line & { header: Header | false; text: string })[]; named: string[]; actions: Action[] };
 
 function outcomeOf({ lines, named, actions }: Case) {
-  const chart = new ChartLinks(lines);
+  const chart = new ChartLinks(lines, "patient");
   for (const { record, header, text } of lines) if (header) chart.add(record, linksOf(header, text));
   const family = new Family(chart, named);
   const { versions, results, files, content, originals, isComplete } = family;

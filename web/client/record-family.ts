@@ -88,7 +88,10 @@ export class Family {
     for (const contentId of links.contentIds) use("content", chart.byAuthorOf(recordId, [contentId]));
     for (const url of links.mentions) use(null, chart.files(recordId, url));
     const original: Part = { kind: "originals", recordIds: [...chart.versions([recordId])], isOwn: true };
-    for (const convertedId of chart.byAuthorOf(recordId, links.converted.flatMap((name) => chart.targets(recordId, name)))) {
+    const uploadedIds = chart.uploadedWith(recordId);
+    // The patient uploaded the card and its doses together.
+    if (this.#namedIds.has(recordId)) for (const id of uploadedIds) append(this.#parts, recordId, { kind: "results", recordIds: [id], isOwn: true });
+    for (const convertedId of chart.byAuthorOf(recordId, [...uploadedIds, ...links.converted.flatMap((name) => chart.targets(recordId, name))])) {
       append(this.#parts, convertedId, original);
       if (!CONTEXT_TYPES.has(chart.typeOf(convertedId))) append(this.#userIds, recordId, convertedId);
     }

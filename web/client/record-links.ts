@@ -57,9 +57,11 @@ export class ChartLinks {
   readonly livingIds: Set<string>;
   readonly links = new Map<string, Links>();
   readonly #earlierIds: Map<string | null, string>;
+  readonly #uploads: Map<string, Line[]>;
   readonly #idsByName = new Map<string, string[]>();
 
-  constructor(lines: Line[]) {
+  constructor(lines: Line[], patient = "") {
+    this.#uploads = Map.groupBy(lines.filter(({ author, record }) => author === patient && !isPart(record)), (line) => line.bundle);
     this.lines = new Map(lines.map((line) => [line.record, line]));
     this.livingIds = new Set(lines.filter((line) => !line.isErased).map((line) => line.record));
     this.#earlierIds = new Map(lines.map((line) => [line.later, line.record]));
@@ -78,6 +80,13 @@ export class ChartLinks {
       const key = this.line(recordId).author + name;
       if (!this.#idsByName.get(key)?.push(recordId)) this.#idsByName.set(key, [recordId]);
     }
+  }
+
+  /** Returns the records that came from a document that the patient uploaded, such as a health card's doses. */
+  uploadedWith(recordId: string): string[] {
+    const uploadIds = this.#uploads.get(this.line(recordId).bundle)?.map((line) => line.record) ?? [];
+    if (!uploadIds.includes(recordId) || this.typeOf(recordId) !== "DocumentReference") return [];
+    return uploadIds.filter((id) => !["", "Binary", "DocumentReference"].includes(this.typeOf(id)));
   }
 
   /** Returns these records with their earlier and later versions. */

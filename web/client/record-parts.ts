@@ -38,7 +38,7 @@ async function linksOfLarge(session: Session, recordId: string, decision: unknow
 /** Finds everything that belongs to some records. The patient reads any of her records, and a representative those in the same categories. */
 export async function familyOf(session: Session, patient: string, recordIds: string[], leftoverIds: string[] = []): Promise<Family> {
   const lines = await chartOf(session, patient);
-  const [chart, known] = [new ChartLinks(lines), knownLinks.get(session) ?? new Map<string, Links>()];
+  const [chart, known] = [new ChartLinks(lines, patient), knownLinks.get(session) ?? new Map<string, Links>()];
   if (session.identity === patient) knownLinks.set(session, known);
   const namedLines = [...chart.versions([...recordIds, ...leftoverIds])].map(chart.line);
   const [authors, compartments] = [new Set(namedLines.map((line) => line.author)), new Set(namedLines.map((line) => line.compartment))];

@@ -62,7 +62,7 @@ class OwnCharts:
                 chart.add(record_id, links)
 
     def links(self, record_id: bytes, erased_digests: Mapping[bytes, bytes]) -> Links | None:
-        """Return an own record's links, or None if it is unreadable. The state has no digest for an erased record."""
+        """Return a record's links, or None if the institution cannot read it. The state lacks erased digests."""
         for source_id in (listing_id(record_id), record_id):
             record = records.RECORDS.get(self._chain.state, source_id)
             if record is None or record.author != self._wallet.identity:

@@ -93,15 +93,7 @@ class ErasePage extends Page {
     if (!this.entry) return html`<p>${t("erase.gone")}</p>`;
     return html`<h2>${t("erase.one")}</h2>
       <div class="card"><ul class="lines">${entryLine(this.context, this.entry)}</ul></div>
-      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: this.#chosenRecords() }, "one")}>${t("erase.one.button")}</button></div>`;
-  }
-
-  // An upload is erased with its file, and a health card with the vaccinations that came from it.
-  #chosenRecords() {
-    const { record } = this.entry;
-    const { records } = walletSource(this);
-    if (!record.isPatientSupplied) return [record.recordId];
-    return records.filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
+      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: [this.entry.record.recordId] }, "one")}>${t("erase.one.button")}</button></div>`;
   }
 
   /** @param {{records?: string[]}} what @param {"one" | "all" | "rest"} scope */

@@ -272,7 +272,7 @@ export default {
   "erase.rest.doubtful": "Eine Datei bleibt lesbar, weil ein anderer Eintrag sie brauchen könnte.",
   "parts.goes": "Das ist mit betroffen:",
   "parts.stays": "Das bleibt:",
-  "parts.results": "Der Befund „{title}“.",
+  "parts.results": "Der Eintrag „{title}“.",
   "parts.files": "Eine angehängte Datei.",
   "parts.originals": "Die Originalnachricht oder das Originaldokument, aus dem der Eintrag entstanden ist, mit allem, was nur dort steht.",
   "parts.needed": "Das gehört auch zu: {others}.",

@@ -272,7 +272,7 @@ export default {
   "erase.rest.doubtful": "A file stays readable, because another entry may need it.",
   "parts.goes": "This goes with it:",
   "parts.stays": "This stays:",
-  "parts.results": "The result “{title}”.",
+  "parts.results": "The entry “{title}”.",
   "parts.files": "An attached file.",
   "parts.originals": "The original message or document from which the entry was made, with anything that only it contains.",
   "parts.needed": "It also belongs to: {others}.",

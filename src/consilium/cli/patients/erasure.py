@@ -117,7 +117,7 @@ async def request(
     ] = None,
     linked: LinkedAccount = None,
     yes: Annotated[
-        bool, option("--yes", "Do not ask for confirmation of a record's parts, or of names.")
+        bool, variant(options.Yes, "Do not ask for confirmation of a record's parts, or of names.")
     ] = False,
 ) -> Answer:
     """Order the erasure of records, a compartment, or all of a patient's data.
@@ -136,6 +136,13 @@ async def request(
         raise typer.BadParameter("--linked-wallet is for the erasure of all of your own data")
     # The erasure destroys the links, so they are looked up first.
     accounts = await linked_erasure.linked_accounts(session, linked, report) if is_own and not records else []
+    for holder in (
+        await erasing.summary_holders(session, patient or session.identity) if records or compartment else ()
+    ):
+        report.note(
+            f"The emergency summary at {holder.hex()} stays. If it mentions what you erase, replace it with "
+            "`consilium summaries place`, or withdraw it."
+        )
     plan = await erasing.plan_erasure(session, records, patient=patient) if records else None
     if plan is not None and (sentences := describe_parts(plan.family, plan.selection)):
         report.note("\n".join(sentences))

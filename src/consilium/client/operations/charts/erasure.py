@@ -35,6 +35,7 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
+from consilium.contracts.access.summaries import SUMMARIES
 from consilium.contracts.custody import erasure_restoration, guardian_erasure
 from consilium.contracts.erasure import erasure_types, retention, retention_rules
 from consilium.contracts.kernel import keys
@@ -600,6 +601,21 @@ async def remaining(session: Session, erasure: bytes) -> dict[bytes, bytes | Non
         Each part's id, with the id of the pending erasure that will erase it, or with None if there is none yet.
     """
     return await CertifiedState(session.rpc).judge(partial(follow_ups.remaining_parts, erasure_id=erasure))
+
+
+async def summary_holders(session: Session, patient: bytes) -> list[bytes]:
+    """Return the institutions that store an emergency summary, which an erasure of single records does not change.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        The institutions' ids.
+    """
+    members = [
+        bytes.fromhex(validator["institution"]) for validator in (await session.rpc.status())["validators"]
+    ]
+    return [member for member in members if await session.state(SUMMARIES, patient, member) is not None]
 
 
 async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, erasure_types.Erasure]]:

@@ -83,7 +83,7 @@ class Family:
         results: The results of a report, and the members of a panel.
         files: The Binaries that attachments name.
         content: The listings, and the content records that hold a study's images or a large file's bytes.
-        originals: The HL7 v2 messages and C-CDA documents that contain any of these records.
+        originals: The HL7 v2 messages, C-CDA documents and uploaded health cards that contain any of these records.
         shared: The records outside the family that share each part.
         is_complete: Whether all records of the named records' authors were read. If not, an original may be missing.
     """
@@ -159,12 +159,17 @@ class Family:
                     record_id, chart.versions([min(part_ids)]) - self._unread_ids
                 )
                 self._parts[record_id].append(_Part(kind, frozenset(part_ids), is_own))
-        original = _Part("originals", frozenset(chart.versions([record_id] if links.converted else [])))
-        for name in links.converted:
-            for converted_id in chart.by_author_of(record_id, chart.targets(record_id, name)):
-                self._parts[converted_id].append(original)
-                if chart.type_of(converted_id) not in CONTEXT_TYPES:
-                    self._user_ids[record_id].add(converted_id)
+        converted_ids = chart.uploaded_with(record_id)
+        if record_id in self._named_ids:  # The patient uploaded the card and its doses together.
+            self._parts[record_id] += (_Part("results", frozenset([dose_id])) for dose_id in converted_ids)
+        converted_ids.update(
+            *(chart.by_author_of(record_id, chart.targets(record_id, name)) for name in links.converted)
+        )
+        original = _Part("originals", frozenset(chart.versions([record_id] if converted_ids else [])))
+        for converted_id in converted_ids:
+            self._parts[converted_id].append(original)
+            if chart.type_of(converted_id) not in CONTEXT_TYPES:
+                self._user_ids[record_id].add(converted_id)
 
     def _orphans(self, erased_lines: Collection[RecordLine]) -> Iterator[_Part]:
         """Yield what earlier erasures left of records whose own links are gone.

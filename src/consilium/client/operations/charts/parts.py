@@ -47,7 +47,7 @@ async def family_of(
     Raises:
         Refused: `rpc.*` if a record cannot be read at present.
     """
-    chart = ChartLinks(await records_of(session.rpc, patient, with_parts=True))
+    chart = ChartLinks(await records_of(session.rpc, patient, with_parts=True), patient)
     named_ids = chart.versions([*record_ids, *leftover_ids])
     authors = {chart.lines[record_id].author for record_id in named_ids}
     authored_ids = {record_id for record_id in chart.living_ids if chart.lines[record_id].author in authors}

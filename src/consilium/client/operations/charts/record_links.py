@@ -75,12 +75,25 @@ def is_stored_part(record_id: bytes) -> bool:
 class ChartLinks:
     """A chart's records, including erased ones, and the links of those that have been read."""
 
-    def __init__(self, lines: Iterable[RecordLine]) -> None:
+    def __init__(self, lines: Iterable[RecordLine], patient: bytes = b"") -> None:
         self.lines = {line.record: line for line in lines if line.visible or line.erased}
         self.living_ids = frozenset(line.record for line in self.lines.values() if line.visible)
         self.links: dict[bytes, Links] = {}
         self._earlier_ids = {line.later: line.record for line in self.lines.values() if line.later}
         self._ids_by_name: defaultdict[tuple[bytes, str], set[bytes]] = defaultdict(set)
+        self._uploads: defaultdict[bytes, set[bytes]] = defaultdict(set)
+        for line in self.lines.values():
+            if line.author == patient and not is_stored_part(line.record):
+                self._uploads[line.bundle].add(line.record)
+
+    def uploaded_with(self, record_id: bytes) -> set[bytes]:
+        """Return the records that came from a document that the patient uploaded, such as a health card's doses."""
+        upload_ids = self._uploads.get(self.lines[record_id].bundle, set())
+        if record_id not in upload_ids or self.type_of(record_id) != "DocumentReference":
+            return set()
+        return {
+            other for other in upload_ids if self.type_of(other) not in ("", "Binary", "DocumentReference")
+        }
 
     def add(self, record_id: bytes, links: Links) -> None:
         """Store the links of a record that has been read."""

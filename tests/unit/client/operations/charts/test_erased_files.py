@@ -5,12 +5,17 @@ from dataclasses import replace
 
 import pytest
 
+from consilium.cli.records.parts_notice import describe_parts
+from consilium.client.content_ids import listing_id
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts import charts, erasure
 from consilium.client.operations.consent import representation
+from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import records
 from consilium.client.session import new_id
+from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.kernel.classes import HIV
+from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network, staff
 from tests.unit.contracts.care import QUARTER_DAY
@@ -100,3 +105,58 @@ async def test_a_failing_node_stops_the_erasure_so_that_no_file_is_left_out(care
     monkeypatch.setattr(charts, "read_records", fail)
     with pytest.raises(Refused, match=code):
         await erase(care, care.patient)
+
+
+async def living_ids(care):
+    return {
+        line.record
+        for line in await records_of(care.rpc, care.petra.identity, with_parts=True)
+        if line.visible
+    }
+
+
+async def test_the_ledger_erases_a_listing_that_an_old_client_does_not_name(care):
+    await store(
+        care, care.north, LETTER, replace(record("DocumentReference"), record=listing_id(LETTER.record)), SCAN
+    )
+    body = RequestErasure(new_id(), care.petra.identity, [LETTER.record], None, None, "objected")
+    await care.patient.submit([operation("erasure.request", body)], certified=True)
+    assert await living_ids(care) == {SCAN.record}
+
+
+async def test_another_authors_record_under_a_listings_id_is_not_erased(care):
+    await store(care, care.north, LETTER)
+    await store(care, care.south, replace(record("DocumentReference"), record=listing_id(LETTER.record)))
+    result, _ = await erase(care, care.patient)
+    assert await living_ids(care) == {listing_id(LETTER.record)}
+    assert await erasure.remaining(care.patient, result[0].erasure) == {}
+
+
+async def test_a_report_takes_more_results_than_one_request_holds(care):
+    results = [record("Observation", f"result-{number}") for number in range(70)]
+    report = record(
+        "DiagnosticReport", result=[{"reference": f"Observation/result-{number}"} for number in range(70)]
+    )
+    await store(care, care.north, report, *results, SCAN)
+    with pytest.raises(Refused, match=r"erasure\.unknown_record"):
+        await erasure.request(care.patient, "objected", record_ids=[report.record, new_id()])
+    assert len(await living_ids(care)) == 72
+    await erase(care, care.patient, report)
+    assert await living_ids(care) == {SCAN.record}
+
+
+async def test_a_contest_also_stops_the_request_for_the_file(care):
+    await store(care, care.north, SCAN, LETTER)
+    result, _ = await erase(care, care.north)
+    await erasure.contest(care.patient, result[0].erasure)
+    await care.pass_time(1000)
+    requests = await erasure.erasures_of(care.patient, care.petra.identity)
+    assert [request.outcome for _, request in requests] == ["contested", "contested"]
+
+
+async def test_the_command_says_which_record_keeps_a_file(care):
+    await store(care, care.north, SCAN, LETTER, PHOTO)
+    plan = await erasure.plan_erasure(care.patient, [LETTER.record])
+    assert describe_parts(plan.family, plan.selection) == [
+        f"The attached file {SCAN.record.hex()} stays, because Media {PHOTO.record.hex()} needs it."
+    ]

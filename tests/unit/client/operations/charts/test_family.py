@@ -12,20 +12,23 @@ from tests.support.record_parts import CASES, KINDS
 
 def chart_of(lines):
     chart = record_links.ChartLinks(
-        RecordLine(
-            bytes.fromhex(line["record"]),
-            line["compartment"].encode(),
-            line["bundle"].encode(),
-            0,
-            1,
-            line["author"].encode(),
-            line["recordedMs"],
-            b"",
-            visible=not line["isErased"],
-            erased=line["isErased"],
-            later=line["later"] and bytes.fromhex(line["later"]),
-        )
-        for line in lines
+        [
+            RecordLine(
+                bytes.fromhex(line["record"]),
+                line["compartment"].encode(),
+                line["bundle"].encode(),
+                0,
+                1,
+                line["author"].encode(),
+                line["recordedMs"],
+                b"",
+                visible=not line["isErased"],
+                erased=line["isErased"],
+                later=line["later"] and bytes.fromhex(line["later"]),
+            )
+            for line in lines
+        ],
+        b"patient",
     )
     for line in lines:
         if line["header"]:

@@ -1,0 +1,67 @@
+"""The portal says what goes with a record before the patient confirms, and lets her erase what an old client left."""
+
+import json
+
+import pytest
+from playwright.async_api import expect
+
+from consilium import sdk
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.records import Payload, import_records
+from consilium.client.session import new_id
+from consilium.contracts.erasure.erasure_types import RequestErasure
+from consilium.contracts.registry import operation
+from consilium.ingest.readers.original import original_document
+from consilium.runtime.retry import Retry
+
+pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(300)]
+
+
+def record(resource_type, name, raw):
+    return Payload(raw, HeaderFields(resource_type, name, "application/fhir+json"), record=new_id())
+
+
+def message_with(*tests):
+    """Return results with these names, and the original that contains them."""
+    resources = [
+        {
+            "resourceType": "Observation",
+            "id": test,
+            "status": "final",
+            "code": {"text": test},
+            "valueString": "1",
+        }
+        for test in tests
+    ]
+    original = original_document(b"MSH|", "text/plain", "", None, [f"Observation/{test}" for test in tests])
+    results = [record("Observation", resource["id"], json.dumps(resource).encode()) for resource in resources]
+    return [*results, record("DocumentReference", "", original.raw)]
+
+
+async def test_a_patient_erases_a_result_with_its_message_and_what_an_old_client_left(one_node, visitor):
+    page, ada = visitor.page, one_node.patient
+    (ferritin, urate, _), (glucose, _) = messages = message_with("Ferritin", "Urate"), message_with("Glucose")
+    for payloads in messages:
+        await import_records(one_node.session(0), ada.identity, payloads, vaults=one_node.clients)
+    body = RequestErasure(new_id(), ada.identity, [glucose.record], None, None, "objected")
+    await ada.submit([operation("erasure.request", body)], certified=True)
+    assert await Retry(first_s=0.2, within_s=30).poll(lambda: sdk.erasure.remaining(ada, body.erasure))
+
+    await visitor.log_in(one_node, ada.wallet, f"erase/{ferritin.record.hex()}")
+    await page.get_by_role("button", name="Erase this entry").click()
+    dialog = page.get_by_role("dialog")
+    await expect(dialog).to_contain_text("The original message or document")
+    await expect(dialog).to_contain_text("made from the same original: Urate.")
+    await page.get_by_label("I understand").check()
+    await page.get_by_role("button", name="Erase it for ever").click()
+    await expect(page.get_by_text("Erased: no one can open it any more")).to_have_count(2)
+
+    await page.get_by_text("One part of the entry remains").wait_for()
+    await page.get_by_role("button", name="Erase what remains").click()
+    await page.get_by_label("I understand").check()
+    await page.get_by_role("button", name="Erase it for ever").click()
+    await expect(page.get_by_text("Erased: no one can open it any more")).to_have_count(3)
+    await expect(page.get_by_text("One part of the entry remains")).to_have_count(0)
+    lines = await records_of(ada.rpc, ada.identity)
+    assert [line.record for line in lines if line.visible] == [urate.record]
