@@ -2,32 +2,40 @@
 
 For example, staff move a letter to the right patient. The ledger then shows a new version that has no content, and the
 author's request to erase the others as recorded in error. That erasure waits 30 days, but other institutions must lose
-the letter now. A record that has no later version stays readable, so that no current record vanishes unannounced.
+the letter now. A move by the SDK writes no new version, but its erasure has a recognisable id.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-from consilium.client.content_ids import is_content, is_listing, listing_id
+from consilium.client.content_ids import is_content, is_listing, listing_id, move_erasure_id
 from consilium.client.continuations import next_chain
 from consilium.contracts.access.access import Decision, Verdict
-from consilium.contracts.access.versions import gained_compartments
 from consilium.contracts.erasure.erasure_types import ERASURES, Erasure
 from consilium.contracts.records.records import Record
 from consilium.contracts.writing.corrections import VERSIONS
+from consilium.contracts.writing.versions import gained_compartments
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
-if TYPE_CHECKING:
-    from consilium.node.custody.custodian import Ledger
+
+class ChartListings(Protocol):
+    """The part of `custodian.Ledger` that lists a chart."""
+
+    def records_in(self, patient: bytes, compartment: bytes) -> Iterable[bytes]: ...
+
+    def erasures_of(self, patient: bytes) -> Iterable[bytes]: ...
 
 
 class ReplacedRecords:
-    """Checks the records of one verdict. Methods block, and a current record costs one lookup."""
+    """Checks the records of one verdict. Methods block, and a current record costs two lookups."""
 
-    def __init__(self, ledger: Ledger, state: StateReader, decision: Decision, verdict: Verdict) -> None:
+    def __init__(
+        self, ledger: ChartListings, state: StateReader, decision: Decision, verdict: Verdict
+    ) -> None:
         self._ledger = ledger
         self._state = state
         self._reader_ids = (decision.reader, decision.institution)
@@ -43,7 +51,10 @@ class ReplacedRecords:
             record_id = self._owner_of(record_id, record)
         newest_id = self._newest(record_id)
         if newest_id == record_id:
-            return None if is_content(record_id) and self._is_withdrawn(record_id, record) else ()
+            is_moved = ERASURES.get(self._state, move_erasure_id(record_id)) is not None
+            return (
+                None if (is_moved or is_content(record_id)) and self._is_withdrawn(record_id, record) else ()
+            )
         if self._is_withdrawn(record_id, record):
             return None
         return gained_compartments(self._state, record, newest_id)
@@ -93,7 +104,9 @@ class ReplacedRecords:
         return erasure is not None and erasure.requested_by == record.author
 
     def _stands(self, erasure: Erasure) -> bool:
-        """Return False if the erasure was stopped, and the author has replaced none of its records."""
+        """Return False if the erasure was stopped, and the author has neither replaced nor moved any of its records."""
         return erasure.outcome == "pending" or any(
-            self._newest(record_id) != record_id for record_id in erasure.records or ()
+            self._newest(record_id) != record_id
+            or ERASURES.get(self._state, move_erasure_id(record_id)) == erasure
+            for record_id in erasure.records or ()
         )

@@ -93,7 +93,9 @@ async def test_a_moved_study_does_not_return_to_the_wrong_chart(region):
     await expect_studies(region.clinic, eva, {4: 1})
     await expect_studies(region.hospital, eva, {4: 1})
     await expect_studies(region.hospital, ada, {})
-    assert await region.hospital.retrieve(f"studies/{study_uid(4)}") == files
+    assert (await region.ehr.get(f"/dicomweb/studies/{study_uid(4)}")).status == 409
+    await region.hospital.store(corrected_files := list(generate_study(eva.resource, seed=4)))
+    assert await region.hospital.retrieve(f"studies/{study_uid(4)}") == corrected_files
 
 
 async def test_neither_waiting_nor_repeated_images_undo_an_erasure(region):

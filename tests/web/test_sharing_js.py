@@ -388,6 +388,15 @@ def test_a_notice_says_that_a_reader_is_blocked_or_that_their_request_was_answer
     assert answers == [[notice] for _, notice in cases]
 
 
+def test_only_the_patient_sees_the_request_that_a_sensitive_order_has_caused(ask: Ask) -> None:
+    patient = PATIENT.hex()
+    line = {"allow": False, "basis": "no-basis", "compartment": HIV, "records": None}
+    data = {"reader": LEE, "institution": CLINIC, "purpose": "TREAT", "lines": [line], "automated": True}
+    events = [{"kind": "access.decided", "data": data, "subjects": [patient], "cursor": "1.0", "timeMs": 0}]
+    answers = ask(*(("en", "notices", events, patient, reader, GENERAL) for reader in (patient, "ab" * 16)))
+    assert answers == [[["asked.sensitive", "allow"]], []]
+
+
 def test_notices_group_an_authors_records_by_day_and_name_the_represented_person(ask: Ask) -> None:
     patient, week_ms = PATIENT.hex(), 7 * 86_400_000
     history = [

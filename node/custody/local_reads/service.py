@@ -16,9 +16,11 @@ from nacl.utils import random
 
 from consilium.client.continuations import standing_of
 from consilium.client.crypto import boxes
-from consilium.client.crypto.envelope import Context, EnvelopeHead, parse
+from consilium.client.crypto.envelope import Context, EnvelopeHead, open_header_with_key, parse
 from consilium.client.crypto.record_streams import PREVIEW_BYTES, split_head
+from consilium.client.crypto.records import open_with_key
 from consilium.client.crypto.wrapping import author_key_pairs, unwrap_with_key_pairs
+from consilium.client.documents.listings import parse_object
 from consilium.client.rpc.local_access_log import (
     READING_VERSION,
     LocalAccessRequest,
@@ -26,11 +28,18 @@ from consilium.client.rpc.local_access_log import (
     ProvedReading,
     look_digest,
 )
-from consilium.client.rpc.readings import OwnPageValue, OwnRecordValue, UnreadableValue, concerns_one_record
+from consilium.client.rpc.readings import (
+    HIDDEN_OVERRIDE,
+    OwnPageValue,
+    OwnRecordValue,
+    UnreadableValue,
+    concerns_one_record,
+)
 from consilium.client.rpc.values import Hex16
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import readings
 from consilium.contracts.access.personal_denials import denied_compartments
+from consilium.contracts.kernel.classes import SENSITIVE
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
@@ -40,6 +49,7 @@ from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.merkle import InclusionProof, inclusion_proof
 from consilium.ledger.state import StateReader
+from consilium.node.custody.local_reads import overrides
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.runtime.clock import NodeClock
 from consilium.runtime.threads import VAULT_THREADS
@@ -133,6 +143,10 @@ class LocalReadService:
             unwrap_with_key_pairs(head, self._context(record_id, entry), key_pairs)
             for record_id, entry, head in zip(request.records, entries, heads, strict=True)
         ]
+        for record_id, entry, head, data_key in zip(request.records, entries, heads, data_keys, strict=True):
+            self._require_no_hidden_override(
+                request, _FoundRecord(record_id, entry, head, None), data_key, state
+            )
         return boxes.seal_to(request.ephemeral, codec.encode(data_keys))
 
     def page(self, request: LocalAccessRequest) -> OwnPageValue:
@@ -145,7 +159,7 @@ class LocalReadService:
         found_records, withheld = self._find_all(request, self._admit(request, state), state)
         if withheld:
             return OwnPageValue(None, [], withheld)
-        unwrap_all = partial(self._unwrap_all, author_key_pairs(self.wallet.point_secret))
+        unwrap_all = partial(self._unwrap_all, request, state, author_key_pairs(self.wallet.point_secret))
         # The curve arithmetic releases the GIL, so a second core takes half of a large page.
         shared_count = len(found_records) // 2 if len(found_records) >= SHARED_RECORDS_MIN else 0
         first_keys = _unwrapping.submit(unwrap_all, found_records[:shared_count]) if shared_count else None
@@ -165,19 +179,39 @@ class LocalReadService:
         return OwnPageValue(boxes.seal_to(request.ephemeral, codec.encode(data_keys)), values, withheld)
 
     def _unwrap_all(
-        self, key_pairs: Sequence[tuple[bytes, bytes]], found_records: Sequence[_FoundRecord]
+        self,
+        request: LocalAccessRequest,
+        state: StateReader,
+        key_pairs: Sequence[tuple[bytes, bytes]],
+        found_records: Sequence[_FoundRecord],
     ) -> list[bytes | Refused]:
-        """Return each record's data key, or the error that its wrap has caused."""
+        """Return each record's data key, or the reason why the reader does not get it."""
         outcomes: list[bytes | Refused] = []
         known_secrets: dict[bytes, tuple[bytes, bytes]] = {}
-        for record_id, entry, head, *_ in found_records:
+        for found in found_records:
             try:
-                outcomes.append(
-                    unwrap_with_key_pairs(head, self._context(record_id, entry), key_pairs, known_secrets)
-                )
+                context = self._context(found.record_id, found.entry)
+                data_key = unwrap_with_key_pairs(found.head, context, key_pairs, known_secrets)
+                self._require_no_hidden_override(request, found, data_key, state)
+                outcomes.append(data_key)
             except Refused as refusal:
                 outcomes.append(refusal)
         return outcomes
+
+    def _require_no_hidden_override(
+        self, request: LocalAccessRequest, found: _FoundRecord, data_key: bytes, state: StateReader
+    ) -> None:
+        """Raise Refused `readings.denied` for an override that the reader may not see, which is in every category."""
+        if 1 + len(found.entry.also) < len(SENSITIVE) or request.reader == self.institution:
+            return
+        context = self._context(found.record_id, found.entry)
+        if open_header_with_key(found.head, context, data_key).fields.resource_type != "DetectedIssue":
+            return
+        issue = parse_object(
+            open_with_key(found.envelope or self._envelope(found.entry), context, data_key).payload
+        )
+        if overrides.is_hidden(issue, found.entry, request.reader, request.purpose, state, self._clock()):
+            raise Refused("readings.denied", HIDDEN_OVERRIDE)
 
     def _find_all(
         self, request: LocalAccessRequest, denied_ids: frozenset[bytes], state: StateReader

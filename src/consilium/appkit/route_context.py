@@ -101,6 +101,13 @@ class JobContext(Protocol):
         `gateway.denied` or `gateway.unreachable`.
         """
 
+    async def restrict(self, *references: str) -> None:
+        """Give the category `restricted` to filed records, such as `Communication/9f…`, within a few seconds.
+
+        Their earlier versions are then protected too. Raises Refused `transaction.postponed` while one is still being
+        recorded.
+        """
+
     async def search_public(
         self, resources: Sequence[Mapping[str, Any]], kind: str, query: Mapping[str, Sequence[str]], base: str
     ) -> dict[str, Any]:

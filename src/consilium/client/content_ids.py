@@ -20,6 +20,7 @@ _RANDOM_BYTES: Final = 10
 _CHECKSUM_BYTES: Final = 6
 _CONTENT: Final = b"consilium/content-id/1"
 _LISTING: Final = b"consilium/listing-id/1"
+_MOVE_MASK: Final = int.from_bytes(b"erasure-of-moved", "big")
 _NAMED_CONTENT: Final = re.compile(CONTENT_URN.encode() + b"([0-9a-f]{32})")
 
 
@@ -53,6 +54,11 @@ def listing_id(record_id: bytes) -> bytes:
 def is_listing(record_id: bytes) -> bool:
     """Return whether an id is that of a listing."""
     return record_id == listing_id(record_id)
+
+
+def move_erasure_id(record_id: bytes) -> bytes:
+    """Return the id under which an author requests the erasure of a record that it has copied to another place."""
+    return (int.from_bytes(record_id, "big") ^ _MOVE_MASK).to_bytes(len(record_id), "big")
 
 
 def with_checksum(tag: bytes, record_id: bytes) -> bytes:

@@ -24,7 +24,6 @@ from consilium.contracts.access import (
     sharing,
     summaries,
     treatment,
-    versions,
 )
 from consilium.contracts.custody import (
     erased_listings,
@@ -92,6 +91,7 @@ from consilium.contracts.writing import (
     provider_rules,
     segments,
     standing,
+    versions,
     writing,
 )
 from consilium.ledger import codec

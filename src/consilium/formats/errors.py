@@ -19,6 +19,11 @@ AREAS: Final = {
             'Retrieve the original files with `Accept: multipart/related; type="application/dicom"; '
             "transfer-syntax=*`.",
         ),
+        "dicom.wrong_patient": CatalogueEntry(
+            "The study was moved from another patient's chart, and its files still name that patient.",
+            "Correct the patient in the archive, and send the files again. Until then, view the study's frames and "
+            "metadata.",
+        ),
         "dicom.not_installed": CatalogueEntry(
             "DICOMweb needs pydicom, an optional extra that is not installed.",
             "Run `pip install '.[imaging]'` in a clone, and restart the gateway.",

@@ -318,6 +318,8 @@ class ChartJournal:
                     for record_summary, fingerprint in sensitive_records
                 ],
             )
+            # A program without the journal has classified these records by their own content only.
+            await asyncio.to_thread(self._journal.queue_reclassification, patient)
             await recorded_care.note_missing(self._session, self._journal, patient, missing_records)
             fingerprints = [fingerprint for _, fingerprint in missing_records]
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", fingerprints, {})

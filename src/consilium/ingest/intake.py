@@ -57,6 +57,7 @@ from consilium.ingest.matching.patient_matching import (
     OperatorChoice,
     PatientMatcher,
 )
+from consilium.ingest.matching.record_index import RecordIndex, last_record
 from consilium.ingest.payloads import Prepared, with_record_ids
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.repair.letters import LetterPlan, LetterStep, plan_letters
@@ -624,6 +625,35 @@ class Intake:
                 await self._driver.reclassify(patient, plan.changes, class_map)
                 plan.is_applied = True
         return plan
+
+    async def own_records(self, patient: bytes) -> RecordIndex:
+        """Return the institution's records in a chart, after any write that is in progress. Raises as `repair`."""
+        wallet = await self._managed_wallet(patient)
+        async with self._lease(patient):
+            await self._charts.catch_up(patient, wallet)
+            return await asyncio.to_thread(self._charts.index, patient)
+
+    async def write_versions(self, patient: bytes, changes: DeduplicationResult) -> None:
+        """Record new versions of records from `own_records`. The accounts and errors are as for `repair`.
+
+        A record that has changed in the meantime is skipped, and its chart is queued to be classified again.
+        """
+        if not changes.payloads:
+            return
+        wallet, class_map = await self._managed_wallet(patient), None
+        async with self._lease(patient):
+            await self._charts.catch_up(patient, wallet)
+            index = await asyncio.to_thread(self._charts.index, patient)
+            current_ids = {version.record for version in map(last_record, index.resources) if version}
+            if changes.drop(
+                {new_id for new_id, old_id in changes.corrected.items() if old_id not in current_ids}
+            ):
+                await asyncio.to_thread(self._journal.queue_reclassification, patient)
+            if wallet is not None:
+                await writing.invite(Session(self._rpc, self._genesis, wallet), self._session.identity)
+                class_map = await recording.class_map_from(self._session, wallet)
+            await self._classifier.note_served_ids(patient, changes)
+            await self._driver.write(patient, changes, class_map)
 
     async def _managed_wallet(self, patient: bytes) -> Wallet | None:
         """Return a patient's wallet if the institution still manages it."""

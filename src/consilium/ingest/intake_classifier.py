@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
@@ -12,9 +13,10 @@ from consilium.ingest.classification.classifier import Author, Classified, class
 from consilium.ingest.classification.links import (
     SourcedResource,
     answered_orders,
-    links_of,
     named_classes,
     plain_reference,
+    sources_of,
+    targets,
 )
 from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
@@ -58,8 +60,12 @@ class ImportClassifier:
 
     async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
-        crash.
+        crash. Also store the names from which the bundle would inherit, in case those records arrive later.
         """
+        if prepared.sources:
+            await self._journal.database.write_grouped(
+                self._journal.note_dependencies, patient, prepared.sources
+            )
         if any(classification.classes != (GENERAL,) for classification in prepared.classified):
             classes_by_name = self.remember(bundle, patient, prepared)
             await self._journal.database.write_grouped(self._earlier_classes.note, patient, classes_by_name)
@@ -136,11 +142,12 @@ class ImportClassifier:
     def classify(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
         """Classify a bundle's entries in the calling thread, using the categories of the patient's earlier imports."""
         sourced_resources = _sourced(bundle.entries)
-        classes_by_reference = self._linked_classes(patient, sourced_resources)
+        sources = self._sources(sourced_resources)
+        classes_by_reference = self._linked_classes(patient, sourced_resources, sources)
         resources = [sourced_resource.resource for sourced_resource in sourced_resources]
         if bundle.beside is not None:
             birth_date = parse_validated(bundle.beside.raw).get("birthDate", birth_date)
-        return prepare(
+        prepared = prepare(
             bundle,
             self.table,
             author,
@@ -149,21 +156,30 @@ class ImportClassifier:
             obeys=True,
             birth_date=birth_date,
         )
+        outside_sources = sources.difference(targets(sourced_resources, self.table)) if sources else ()
+        return replace(prepared, sources=frozenset(name for name in outside_sources if name[:1] != "#"))
 
     def classify_stored(
         self, bundle: Bundle, patient: bytes, author: Author, birth_date: str, screens_letters: bool
     ) -> list[Classified]:
         """Classify stored records again in the calling thread, with or without the screening of letters."""
         resources, table = _sourced(bundle.entries), self.table.with_screening(screens_letters)
-        return classify(resources, table, author, self._linked_classes(patient, resources), birth_date)
-
-    def _linked_classes(self, patient: bytes, resources: list[SourcedResource]) -> dict[str, tuple[int, ...]]:
-        resources = with_message_visits(resources, self.table) if self.table.screens_letters else resources
-        references = (
-            link
-            for _, resource in resources
-            for link in (*links_of(resource, self.table), *answered_orders(resource))
+        return classify(
+            resources,
+            table,
+            author,
+            self._linked_classes(patient, resources, self._sources(resources)),
+            birth_date,
         )
+
+    def _sources(self, resources: list[SourcedResource]) -> set[str]:
+        resources = with_message_visits(resources, self.table) if self.table.screens_letters else resources
+        return {name for _, resource in resources for name in sources_of(resource, self.table)}
+
+    def _linked_classes(
+        self, patient: bytes, resources: list[SourcedResource], sources: set[str]
+    ) -> dict[str, tuple[int, ...]]:
+        references = sources.union(*(answered_orders(resource) for _, resource in resources))
         return self._earlier_classes.by_reference(patient, references) | self._run_classes_by_patient.get(
             patient, {}
         )

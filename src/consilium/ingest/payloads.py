@@ -48,6 +48,8 @@ class Prepared:
 
     payloads: tuple[Payload, ...]
     classified: tuple[Classified, ...]
+    sources: frozenset[str] = frozenset()
+    """The names outside the bundle from which its entries inherit categories."""
 
 
 def prepare(

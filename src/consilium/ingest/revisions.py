@@ -298,14 +298,7 @@ class RevisionResolver:
         if inherited_categories <= own_categories:
             return payload
         classes = tuple(sorted(own_categories | inherited_categories))
-        level, *labels = payload.header.labels or (RESTRICTED_LABEL,)
-        labels = list(
-            dict.fromkeys(
-                ["V" if level == "V" else RESTRICTED_LABEL, *labels, *self._labels(inherited_categories)]
-            )
-        )
-        is_cut = payload.header.is_cut or len(labels) > LABELS_MAX
-        header = msgspec.structs.replace(payload.header, labels=tuple(labels[:LABELS_MAX]), is_cut=is_cut)
+        header = with_categories(payload.header, inherited_categories, self._table)
         return replace(payload, classes=classes, header=header)
 
     def _categories_from_content(
@@ -344,7 +337,7 @@ class RevisionResolver:
         self, patient: bytes, withdrawal: RecordFingerprint, classes: tuple[int, ...], *, is_deleted: bool
     ) -> Payload | None:
         """Return the version that withdraws a record, or None if its type has no entered-in-error status."""
-        labels = self._labels(set(classes))
+        labels = _labels(set(classes), self._table)
         raw = withdrawn(withdrawal.kind, patient, labels, is_deleted=is_deleted)
         if raw is None:
             return None
@@ -363,11 +356,20 @@ class RevisionResolver:
         )
         return Payload(raw, header, classes, withdrawal.record)
 
-    def _labels(self, classes: set[int]) -> list[str]:
-        labels = [RESTRICTED_LABEL] if RESTRICTED in classes else []
-        return labels + [
-            label for code in sorted(classes - {RESTRICTED}) if (label := self._table.label_of(code))
-        ]
+
+def with_categories(header: HeaderFields, categories: set[int], table: Table) -> HeaderFields:
+    """Return a header with the labels of some inherited categories, to which a consent's conditions apply."""
+    level, *labels = header.labels or (RESTRICTED_LABEL,)
+    labels = list(
+        dict.fromkeys(["V" if level == "V" else RESTRICTED_LABEL, *labels, *_labels(categories, table)])
+    )
+    is_cut = header.is_cut or len(labels) > LABELS_MAX
+    return msgspec.structs.replace(header, labels=tuple(labels[:LABELS_MAX]), is_cut=is_cut)
+
+
+def _labels(classes: set[int], table: Table) -> list[str]:
+    labels = [RESTRICTED_LABEL] if RESTRICTED in classes else []
+    return labels + [label for code in sorted(classes - {RESTRICTED}) if (label := table.label_of(code))]
 
 
 def categories_of(record: records.Record | RecordLine, class_map: ClassMap | None) -> tuple[int, ...]:

@@ -26,7 +26,7 @@ class RecordMover extends Part {
   /** The ids of the other records of the same report or message. */
   declare related: string[] | undefined;
   declare failure: unknown;
-  declare outcome: { patient: FoundPatient; isOriginalWithdrawn: boolean } | undefined;
+  declare outcome: { patient: FoundPatient; isOriginalWithdrawn: boolean; hasLeftParts: boolean } | undefined;
   protected readonly controller = new SourceController(this, () => this.#source);
   #source: ClinicianSource | null = null;
   #rightPatient: FoundPatient | null = null;
@@ -56,8 +56,8 @@ class RecordMover extends Part {
     if (!patient) return;
     if (patient.id === this.path[0]) throw new InputError(t("move.same"), "patient");
     const body = { records: [this.path[1], ...values.list("related")], to: patient.id, reason: values.text("reason") };
-    const { withdrawn }: { withdrawn: string[] } = await this.shift.fhir.post(this.#url, body);
-    this.outcome = { patient, isOriginalWithdrawn: withdrawn.length > 0 };
+    const { withdrawn, left = [] }: { withdrawn: string[]; left?: string[] } = await this.shift.fhir.post(this.#url, body);
+    this.outcome = { patient, isOriginalWithdrawn: withdrawn.length > 0, hasLeftParts: left.length > 0 };
     void this.#source?.refresh();
     await this.updateComplete;
     this.querySelector<HTMLElement>(".success-banner")?.focus();
@@ -71,6 +71,7 @@ class RecordMover extends Part {
     return html`${banner(personOf({ ...details, id: source.patient }), html`<a class="button quiet" href="#/chart/${source.patient}">${t("correct.chart")}</a>`)}
       ${successCallout(outcome && t("move.done", { name: outcome.patient.name }))}
       ${outcome ? html`${outcome.isOriginalWithdrawn ? html`<p class="inset-text">${t("move.withdrawn")}</p>` : nothing}
+        ${outcome.hasLeftParts ? html`<p class="inset-text">${t("move.left")}</p>` : nothing}
         <p><a href="#/chart/${outcome.patient.id}">${t("move.open", { name: outcome.patient.name })}</a></p>` : this.#record(source)}`;
   }
 

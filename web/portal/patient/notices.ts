@@ -18,7 +18,7 @@ export interface LedgerEvent {
   timeMs: number;
   /** Each kind of event has only some of these fields. */
   data: Record<"author" | "basis" | "bundle" | "key" | "outcome" | "purpose" | "reader" | "representative" | "sender", string> &
-    Record<"count" | "due_ms" | "not_after", number | bigint> & { institution: string | null; lines: DecisionLine[]; provisions: Provision[] } &
+    Record<"count" | "due_ms" | "not_after", number | bigint> & { automated?: boolean; institution: string | null; lines: DecisionLine[]; provisions: Provision[] } &
     Record<"copied" | "own", { decision: "agreed" | "refused" } | null>;
 }
 
@@ -159,10 +159,12 @@ function otherNotice({ kind, subjects, data, timeMs }: LedgerEvent, patient: str
 /** A refused read is in effect a request for a consent. A permitted read is news only the first time. */
 function accessNotice({ data }: LedgerEvent, readers: Set<string>, general: string, isOwn: boolean): Content | null {
   const { reader, institution, purpose, lines } = data;
+  // A gateway asks for sensitive categories when a sensitive test is ordered, and a representative must not learn of that order.
+  if (!isOwn && data.automated && lines.every((line) => line.compartment !== general)) return null;
   const requester = institution ?? reader;
   const href = `#/sharing/allow/${requester}/${purpose}`;
   const isRefused = lines.every((line) => !line.allow);
-  // A request for whole compartments says nothing about which records exist, so a representative may learn of it too.
+  // A person's request for whole compartments says nothing about which records exist, so a representative may learn of it too.
   const asksForCategories = lines.some((line) => !line.allow && line.records === null && line.compartment !== general);
   const refusals = lines.filter((line) => !line.allow && (isOwn || line.compartment === general));
   if (refusals.length && refusals.every((line) => line.basis === "denied")) return { key: "blocked", who: reader, link: SHARING };

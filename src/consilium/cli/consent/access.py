@@ -36,6 +36,8 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.contracts.descriptions import BASES
+from consilium.contracts.people.identity import IDENTITIES, PATIENT
+from consilium.contracts.records.records import COMPARTMENTS
 from consilium.gateway.consent import audit_events
 from consilium.gateway.oversight import audit_export
 from consilium.ledger import codec
@@ -98,6 +100,20 @@ async def log(
     """
     await require_known(session.rpc, subject)
     access_entries = await accesses_of(session.rpc, subject)
+    if (
+        session.identity != subject
+        and (own := await session.state(IDENTITIES, session.identity))
+        and own.kind == PATIENT
+    ):
+        # A representative sees only the general category, as in the accounting of disclosures.
+        compartment_ids = list({entry.compartment for entry in access_entries if entry.compartment})
+        compartments = zip(compartment_ids, await session.states(COMPARTMENTS, compartment_ids), strict=True)
+        sensitive_ids = {
+            compartment_id
+            for compartment_id, compartment in compartments
+            if compartment and not compartment.general
+        }
+        access_entries = [entry for entry in access_entries if entry.compartment not in sensitive_ids]
     await load_display_names(session, subject, {access_entry.reader for access_entry in access_entries})
     rows = [
         (

@@ -17,6 +17,8 @@ PER_RECORD_ERRORS: Final = ("erasure", "sealing", "vault")
 """The error code prefixes that concern a single record and must not block the others."""
 DENIED: Final = "readings.denied"
 """The error for a record that the patient has denied to the reader. It does not block the others either."""
+HIDDEN_OVERRIDE: Final = "the record is about other records that the reader may not read"
+"""The detail of that error for the override of a sensitive alert. A chart without such a record is complete."""
 
 
 class SealedKeysValue(msgspec.Struct, frozen=True):

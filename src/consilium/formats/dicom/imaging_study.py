@@ -36,6 +36,7 @@ def new_study(attributes: Attributes) -> dict[str, Any]:
         for number_type, tag in ((_ACCESSION, tags.ACCESSION_NUMBER), (_STUDY_ID, tags.STUDY_ID))
         if (value := text_of(attributes, tag))
     ]
+    visit_number = text_of(attributes, tags.ADMISSION_ID)
     referrer = text_of(attributes, tags.REFERRING_PHYSICIAN).strip("^").replace("^", ", ")
     return _present(
         resourceType="ImagingStudy",
@@ -45,6 +46,7 @@ def new_study(attributes: Attributes) -> dict[str, Any]:
             *numbers,
         ],
         status="available",
+        encounter=visit_number and {"identifier": {"value": visit_number}},
         started=started,
         basedOn=[{"identifier": {"value": number}} for number in tags.order_numbers(attributes)],
         referrer=referrer and {"display": referrer},

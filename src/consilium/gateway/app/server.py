@@ -39,6 +39,7 @@ from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.care_plans import apply_routes
 from consilium.gateway.care_plans.wiring import CarePlans
+from consilium.gateway.categories.jobs import category_jobs
 from consilium.gateway.cds.person_charts import PersonCharts
 from consilium.gateway.cds.routes import DecisionSupport
 from consilium.gateway.charts.cache import OpenCharts
@@ -513,6 +514,7 @@ async def serve(
             *referrals.jobs(),
             *exchange_jobs.jobs(),
             restrictions_job,
+            *await asyncio.to_thread(category_jobs, session, journal, contents),
             *(inbox.jobs() if inbox else ()),
             QueuedNotices(session, journal, previews, quorum, inbox.wake if inbox else None).job,
             *applications.jobs(context.url),

@@ -23,6 +23,7 @@ from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications import categories
 from consilium.gateway.applications.idempotency import Attempt
 from consilium.gateway.applications.patient_registry import GatewayPatientRegistry
+from consilium.gateway.categories import restrictions
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
@@ -144,6 +145,10 @@ class ApplicationContext:
         return await self.services.read_person(
             replace(requester, permitted_only=True), patient, types, with_merged
         )
+
+    async def restrict(self, *references: str) -> None:
+        """Give records that the application has filed the category `restricted`."""
+        await restrictions.restrict(self.session, self.database, references)
 
     async def search_public(
         self, resources: Sequence[Mapping[str, Any]], kind: str, query: Mapping[str, Sequence[str]], base: str

@@ -17,6 +17,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter
 
 from consilium.appkit import filing
+from consilium.client.documents.overrides import RECORD_SYSTEM
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.database import chart_entries
 from consilium.formats import dates
@@ -25,7 +26,6 @@ from consilium.formats.decision_support.cards import SUMMARY_CHARS_MAX, one_line
 from consilium.gateway.applications.context import Services
 from consilium.gateway.cds.charts import ReadableChart
 from consilium.gateway.cds.messages import Outcome, OverrideReason
-from consilium.gateway.charts.overrides import RECORD_SYSTEM
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.shared.expiring_map import ExpiringMap

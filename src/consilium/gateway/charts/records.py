@@ -479,7 +479,7 @@ def _missing_records(
     # A lost record that a newer version has replaced leaves no gap in the chart.
     failed_ids = current_ids & (
         external_read.failed
-        | (set(own_read.requested_ids) - {record.record for record in own_read.opened})
+        | {record.record for record in own_read.withheld if record.record}
         | (denied_ids & previous.failed if previous else set())
     )
     lost_ids = failed_ids & (

@@ -24,17 +24,19 @@ INDEXES_AT_ONCE: Final = 6
 LOADED_BYTES_MAX: Final = 128 * 1024 * 1024
 """The limit for an index, a frame or an instance's details, which another member may have written."""
 PIECE_BYTES_MAX: Final = 1024 * 1024
+_PATIENT_GROUP: Final = "0010"
 
 _T = TypeVar("_T")
 
 
 class StoredInstance(NamedTuple):
-    """An instance in an opened batch."""
+    """An instance in an opened batch. If its file names the wrong patient, `right_patient` has the right one."""
 
     entry: IndexedInstance
     batch_index: BatchIndex
     batch: Batch
     contents: OpenContents
+    right_patient: Elements | None = None
 
     @property
     def series(self) -> Elements:
@@ -85,7 +87,16 @@ class BatchReader:
 
     async def details(self, instance: StoredInstance) -> Details:
         """Return an instance's attributes and the places of its large values."""
-        return await _decode(await self.load([Extent(instance, *instance.entry.details)]), Details)
+        details = await _decode(await self.load([Extent(instance, *instance.entry.details)]), Details)
+        if instance.right_patient is None:
+            return details
+        attributes = {
+            tag: value for tag, value in details.attributes.items() if not tag.startswith(_PATIENT_GROUP)
+        }
+        bulk = {tag: span for tag, span in details.bulk.items() if not tag.startswith(_PATIENT_GROUP)}
+        return msgspec.structs.replace(
+            details, attributes=dict(sorted((attributes | instance.right_patient).items())), bulk=bulk
+        )
 
     async def load(self, extents: Sequence[Extent]) -> bytes:
         """Return the extents' bytes. Also raises Refused `dicom.not_acceptable` if they are too many."""

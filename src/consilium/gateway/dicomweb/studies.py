@@ -19,6 +19,7 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.dicomweb.batches import BatchReader, StoredInstance
 from consilium.gateway.dicomweb.held_studies import HeldStudies
+from consilium.gateway.dicomweb.moved_studies import right_patient, was_moved
 from consilium.gateway.dicomweb.patients import PatientFinder
 from consilium.gateway.dicomweb.recording import StudyRecorder
 from consilium.gateway.files.reading import ContentReader
@@ -138,6 +139,7 @@ class Studies:
         """Open a study under one decision for each author, and return the selected instances in viewing order.
 
         An author's later file replaces an earlier one with the same UID, but never replaces another author's file.
+        A moved file that names the wrong patient never replaces a corrected one.
         """
         instances: dict[str, StoredInstance] = {}
         for patient, author in dict.fromkeys((entry.patient, entry.author) for entry in study.entries):
@@ -149,10 +151,27 @@ class Studies:
                 record_id for batch in batches for record_id in (batch.index_id, *batch.content_ids)
             ]
             contents = await self.contents.open(requester, patient, author, record_ids)
-            instances = {
-                indexed.uid: StoredInstance(indexed, index, batch, contents)
-                for batch, index in zip(batches, await self.batches.indexes(contents, batches), strict=True)
-                for indexed in index.instances
-                if instance_uid in ("", indexed.uid) and series_uid in ("", indexed.series)
-            } | instances
+            moved_entries = {
+                batch: entry
+                for entry in entries
+                if was_moved(study.chart, entry)
+                for batch in batches_of(entry.resource)
+            }
+            own_instances: dict[str, StoredInstance] = {}
+            for batch, index in zip(batches, await self.batches.indexes(contents, batches), strict=True):
+                selected = [
+                    StoredInstance(indexed, index, batch, contents)
+                    for indexed in index.instances
+                    if instance_uid in ("", indexed.uid) and series_uid in ("", indexed.series)
+                ]
+                if selected and (moved_entry := moved_entries.get(batch)):
+                    attributes = (await self.batches.details(selected[0])).attributes
+                    if details := right_patient(study.chart, moved_entry, attributes):
+                        selected = [
+                            instance._replace(right_patient=details)
+                            for instance in selected
+                            if (other := own_instances.get(instance.entry.uid)) is None or other.right_patient
+                        ]
+                own_instances |= {instance.entry.uid: instance for instance in selected}
+            instances = own_instances | instances
         return sorted(instances.values(), key=lambda instance: instance.entry.viewing_order(instance.series))

@@ -47,6 +47,8 @@ def instance_url(request: web.Request, instance: StoredInstance) -> str:
 async def files(studies: Studies, request: web.Request, requester: FhirRequester) -> web.StreamResponse:
     """Return files exactly as they were stored. The gateway never changes their transfer syntax."""
     instances = _in_stored_order(await requested_instances(studies, request, requester))
+    if held_count := sum(instance.right_patient is not None for instance in instances):
+        raise Refused("dicom.wrong_patient", f"files that must be sent again: {held_count}")
     media_type = media.choose(request, media.DICOM, ZIP)
     ranges = [media_range for media_range in media.accepted(request) if media_range.covers(media_type)]
     accepted_syntaxes = {media_range.transfer_syntax or "*" for media_range in ranges}

@@ -1,8 +1,11 @@
-"""Find the records that belong to a misfiled record, such as a report's results or the rest of its message."""
+"""Find the records that staff may want to move with a misfiled one, and the shared resources that a move copies.
+
+A record's own parts always move with it, and `client.operations.charts.family` defines those.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from consilium.gateway.charts.assembly import IDENTIFIED
@@ -38,12 +41,17 @@ class RelatedRecords:
         related = {record}
         while joined := [group for group in groups if group & related and not group <= related]:
             related.update(*joined)
-        related -= {record, *self.attachments_of(list(related))}
-        return [entry for entry in self._entries.values() if entry in related]
+        return [
+            entry
+            for entry in self._entries.values()
+            if entry in related and entry != record and entry.type != "Binary"
+        ]
 
-    def attachments_of(self, records: Sequence[Entry]) -> list[Entry]:
-        """Return the separately stored files of some records. They always move with their record."""
-        return [entry for entry in self._targets(records) if entry.type == "Binary" and entry not in records]
+    def among(self, record_ids: Collection[bytes]) -> list[Entry]:
+        """Return the movable entries that have these record ids."""
+        return [
+            entry for entry in self._entries.values() if entry.record in record_ids and self.is_movable(entry)
+        ]
 
     def shared_by(self, records: Sequence[Entry]) -> list[Entry]:
         """Return the practitioners, medicines and other shared resources that some records need."""

@@ -20,6 +20,7 @@ import msgspec
 from aiohttp import web
 
 from consilium.client.documents.listings import facts_of
+from consilium.client.operations.charts.parts import family_of
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
@@ -67,10 +68,14 @@ class MoveRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX, pattern=r"\S")]
 
 
-class MoveResult(msgspec.Struct, frozen=True):
-    """`withdrawn` lists the originals that name the wrong patient. They have left her chart, but were not copied."""
+class MoveResult(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`withdrawn` lists the originals that name the wrong patient. They have left her chart, but were not copied.
+
+    `left` lists the parts that stay in her chart, such as a message that also has other results.
+    """
 
     withdrawn: list[str]
+    left: list[str] = []
 
 
 class RecordMoves:
@@ -136,7 +141,14 @@ class RecordMoves:
         if (earlier_result := await self._earlier_result(chart, body)) is not None:
             return earlier_result
         records = _find(chart, related, body.records)
-        records += await asyncio.to_thread(related.attachments_of, records)
+        record_ids = [record.record for record in records]
+        family = await family_of(self._institution, chart.patient, record_ids)
+        selection = await asyncio.to_thread(family.select, "move")
+        records += related.among(selection.taken.difference(record_ids))
+        # A part stays if other records need it, or if the requester may not read it.
+        left_ids = (
+            selection.left | selection.taken & (family.results | family.files | family.originals)
+        ).difference(record.record for record in records)
         labels = {
             await self._writes.whole(requester, record): await self._labels(record) for record in records
         }
@@ -148,7 +160,10 @@ class RecordMoves:
         requests = await asyncio.to_thread(_requests, chart, related, labels, right_patient, right_details)
         await self._writer.write(replace(requester, client=STAFF_CLIENT), requests, base)
         withdrawn_ids = {request.id for request in requests if request.method == "DELETE"}
-        return MoveResult([record.record.hex() for record in records if record.id in withdrawn_ids])
+        return MoveResult(
+            [record.record.hex() for record in records if record.id in withdrawn_ids],
+            sorted(part_id.hex() for part_id in left_ids if family.chart.lines[part_id].later is None),
+        )
 
     async def _earlier_result(self, chart: OpenChart, body: MoveRequest) -> MoveResult | None:
         """Return the result of the same move, if an earlier request has carried it out."""

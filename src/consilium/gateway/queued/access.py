@@ -10,6 +10,7 @@ from typing import Final
 
 import structlog
 
+from consilium.client.documents.overrides import is_hidden_override
 from consilium.client.operations.charts.patient_data import log_disclosure
 from consilium.client.rpc.disclosure_log import Disclosure
 from consilium.client.rpc.quorum import outage_since_ms
@@ -17,7 +18,6 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.database import Database, queued_patients
 from consilium.database.errors import is_database_failure
 from consilium.database.queued_patients import Reader
-from consilium.gateway.charts.overrides import is_hidden_override
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.queued.previews import Previews, QueuedRecord
 from consilium.ledger.errors import Refused

@@ -45,6 +45,7 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "accounting.denied": ErrorStatus(403, "forbidden"),
     "database.erased": ErrorStatus(404, "not-found"),
     "dicom.not_acceptable": ErrorStatus(406, "not-supported"),
+    "dicom.wrong_patient": ErrorStatus(409, "conflict"),
     "discovery.unknown_match": ErrorStatus(404, "not-found"),
     "gateway.deleted": ErrorStatus(410, "deleted"),
     "credential.lapsed": ErrorStatus(403, "forbidden"),

@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
+from consilium.client.documents.overrides import is_hidden_override
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import OpenChart
-from consilium.gateway.charts.overrides import is_hidden_override
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.queued.access import DeniedCategories
 from consilium.gateway.writes.store import AcceptedVersion

@@ -48,8 +48,8 @@ from consilium.ingest.classification.links import (
     answered_orders,
     is_document,
     link_elements,
-    links_of,
     plain_reference,
+    sources_of,
     targets,
 )
 from consilium.ingest.classification.message_visits import with_message_visits
@@ -196,9 +196,14 @@ def classify(
 
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
     """Return whether a resource's own security labels make it sensitive."""
+    return bool(label_classes(resource, table))
+
+
+def label_classes(resource: Mapping[str, Any], table: Table) -> frozenset[int]:
+    """Return the sensitive categories that a resource's own security labels give it."""
     evidence = _Evidence()
     _by_labels(evidence, _objects(resource, []), table)
-    return bool(evidence.classes) or evidence.confidentiality in _RESTRICTING
+    return frozenset(evidence.classes or ([RESTRICTED] if evidence.confidentiality in _RESTRICTING else []))
 
 
 def _final_classification(evidence: _Evidence) -> Classified:
@@ -241,8 +246,8 @@ def _by_content(evidence: _Evidence, resource: Mapping[str, Any], table: Table) 
             _by_keywords(evidence, resource, table)
         elif is_report_text(resource):
             _by_keywords(evidence, {**resource, "valueString": ""}, table)
-        if not link_elements(resource, table).isdisjoint(elements):
-            evidence.links = links_of(resource, table)
+        if resource_type == "ImagingStudy" or not link_elements(resource, table).isdisjoint(elements):
+            evidence.links = tuple(sources_of(resource, table))
     if resource_type == "Consent" and _names_exclusions(resource, objects):
         evidence.add("confidentiality", [RESTRICTED], "it names whom or what the patient excludes")
     is_restricted = evidence.confidentiality in _RESTRICTING

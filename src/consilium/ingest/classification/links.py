@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.formats.dicom.layout import batches_of, uid_of
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, with_focus
 from consilium.formats.fhir.values import parts, text
@@ -65,6 +66,22 @@ def links_of(resource: Mapping[str, Any], table: Table) -> tuple[str, ...]:
     references: list[str] = []
     _add_references(resource, link_elements(resource, table), references, is_inside_link=False)
     return tuple(dict.fromkeys(references))
+
+
+def sources_of(resource: Mapping[str, Any], table: Table) -> list[str]:
+    """Return the names from which a resource inherits categories: its links, and a stored study's order and visit."""
+    resource_type = resource.get("resourceType")
+    names = [] if resource_type == "AllergyIntolerance" else list(links_of(resource, table))
+    if resource_type == "ImagingStudy" and batches_of(resource):
+        names.append(f"{ORDER_NUMBER}|urn:oid:{uid_of(resource)}")
+        names += [
+            f"{prefix}|{number['value']}"
+            for prefix, element in ((ORDER_NUMBER, "basedOn"), (VISIT_NUMBER, "encounter"))
+            for link in parts(resource.get(element))
+            for number in parts(link.get("identifier"))
+            if "value" in number
+        ]
+    return names
 
 
 def link_elements(resource: Mapping[str, Any], table: Table) -> frozenset[str]:

@@ -41,6 +41,17 @@ def with_message_visits(resources: Sequence[SourcedResource], table: Table) -> l
     return completed_resources
 
 
+def visit_names(resource: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Map the resources that were converted from a stored HL7 v2 message to the name of the message's visit."""
+    if resource.get("resourceType") != "DocumentReference" or not (visit := _visit_in(resource)):
+        return {}
+    names = [f"{VISIT_NUMBER}|{number['value']}" for number in visit["identifier"] if number["value"]]
+    links = (
+        related for context in parts(resource.get("context")) for related in parts(context.get("related"))
+    )
+    return {plain_reference(str(link.get("reference"))): names for link in links}
+
+
 def _with_visit(letter: Mapping[str, Any], visit: Mapping[str, Any]) -> dict[str, Any]:
     numbers = [identifier["value"] for identifier in visit["identifier"] if identifier["value"]]
     references = [f"#{_VISIT_ID}", *(f"{VISIT_NUMBER}|{number}" for number in numbers)]

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.classes import SENSITIVE
+from consilium.contracts.kernel.classes import GENERAL, SENSITIVE
+from consilium.ingest.classification.links import RECEIVED_ORDER
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.crypto import Tag
 
@@ -45,8 +46,14 @@ class EarlierClasses:
                 classes_by_reference[reference] = (*classes_by_reference.get(reference, ()), code)
         return classes_by_reference
 
-    def note(self, patient: bytes, classes: Mapping[str, Sequence[int]]) -> None:
-        """Durably store the sensitive categories of these references."""
+    def note(
+        self, patient: bytes, classes: Mapping[str, Sequence[int]], *, is_propagated: bool = False
+    ) -> None:
+        """Durably store the sensitive categories of these references.
+
+        Unless `is_propagated` is set, the records that inherit them are classified again.
+        """
+        names = [] if is_propagated else [name for name, codes in classes.items() if codes != (GENERAL,)]
         secret = self._secret(patient)
         self._journal.mark(
             patient,
@@ -56,6 +63,9 @@ class EarlierClasses:
                 for code in codes
                 if code in SENSITIVE
             ],
+            names,
+            # Nearly every result could answer a received order, so the journal does not list those that might.
+            has_dependents=any(name.startswith(RECEIVED_ORDER) for name in names),
         )
 
     def _secret(self, patient: bytes) -> bytes:

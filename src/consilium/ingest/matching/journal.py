@@ -27,7 +27,7 @@ from consilium.database.exchange.schema import SCHEMA as EXCHANGE_SCHEMA
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
 from consilium.formats.person_matching.traits import Traits
-from consilium.ingest.matching import care_events, chart_summaries, exchange_events
+from consilium.ingest.matching import care_events, chart_summaries, dependencies, exchange_events
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
 from consilium.ingest.matching.patient_index import accounts_query, add_terms, unindexed_query
@@ -345,13 +345,40 @@ class IntakeJournal:
                 ).scalars()
             )
 
-    def mark(self, identity: bytes, category_hashes: Iterable[bytes]) -> None:
-        """Durably add keyed hashes that record the sensitivity categories of an account's imported records."""
+    def mark(
+        self,
+        identity: bytes,
+        category_hashes: Iterable[bytes],
+        names: Collection[str] = (),
+        *,
+        has_dependents: bool = False,
+    ) -> None:
+        """Durably add keyed hashes that record the sensitivity categories of an account's imported records.
+
+        If a hash is new, and stored records may inherit from one of `names`, the chart is classified again.
+        """
         patient_ref = self.database.patient_ref(identity)
         if rows := [{"patient": patient_ref, "mark": category_hash} for category_hash in category_hashes]:
             with self.database.write() as transaction:
                 self._fence(transaction, patient_ref)
+                may_affect_others = has_dependents or (
+                    names and dependencies.may_have_dependents(transaction, identity, names)
+                )
+                hashes = [row["mark"] for row in rows]
+                if may_affect_others and not self.marks(identity, hashes).issuperset(hashes):
+                    dependencies.queue(transaction, identity)
                 transaction.insert_new(CATEGORIES, rows)
+
+    def note_dependencies(self, identity: bytes, names: Collection[str]) -> None:
+        """Durably store the names from which an account's records inherit categories."""
+        with self.database.write() as transaction:
+            self._fence(transaction, self.database.patient_ref(identity))
+            dependencies.note(transaction, identity, names)
+
+    def queue_reclassification(self, identity: bytes) -> None:
+        """Durably request that a chart's records be classified again."""
+        with self.database.write() as transaction:
+            dependencies.queue(transaction, identity)
 
     def note_filed(self, identity: bytes, types: Iterable[str], now_ms: int) -> None:
         """Notify the applications' worklists that resources of these types have changed in a chart."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
 from consilium.database import DatabaseTransaction, StoreSchema, patient_column
 from consilium.database.suspensions import suspend
+from consilium.runtime.clock import wall_ms
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
@@ -116,6 +118,23 @@ PAIRS: Final = SCHEMA.table(
 """One row for each account of a pair that may be one person. `state` is the pair's grade, or `dismissed`."""
 RESTORED: Final = SCHEMA.table("restored", patient_column(primary_key=True))
 """The charts whose care and deaths have not been compared with the ledger since a restore."""
+DEPENDENCIES: Final = SCHEMA.table(
+    "dependencies", patient_column(primary_key=True), sa.Column("name", sa.LargeBinary, primary_key=True)
+)
+"""The keyed hashes of the names from which each chart's records inherit categories (`dependencies`)."""
+RECLASSIFICATIONS: Final = SCHEMA.table(
+    "reclassifications",
+    patient_column(primary_key=True),
+    sa.Column("due_ms", sa.BigInteger, index=True),
+    sa.Column("request", sa.LargeBinary, nullable=False),
+    sa.Column("account", sa.LargeBinary),
+)
+"""The charts whose records must be classified again. Each new request gets a random id."""
+BOOKMARKS: Final = SCHEMA.table(
+    "bookmarks", sa.Column("job", sa.Text, primary_key=True), sa.Column("bookmark", sa.Text, nullable=False)
+)
+BACKLOG_INTERVAL_MS: Final = 500
+"""The time between two charts that are classified again after an upgrade."""
 
 
 @SCHEMA.migration
@@ -149,6 +168,17 @@ def _add_duplicates(operations: Operations, transaction: DatabaseTransaction) ->
 @SCHEMA.migration
 def _add_restored(operations: Operations, transaction: DatabaseTransaction) -> None:
     RESTORED.create(transaction.connection, checkfirst=True)
+
+
+@SCHEMA.migration
+def _add_dependencies(operations: Operations, transaction: DatabaseTransaction) -> None:
+    """Queue every chart, because earlier releases left a record general if it arrived before its source."""
+    for table in (DEPENDENCIES, RECLASSIFICATIONS, BOOKMARKS):
+        table.create(transaction.connection, checkfirst=True)
+    due_times = itertools.count(wall_ms(), BACKLOG_INTERVAL_MS)
+    for page in transaction.pages(ACCOUNTS):
+        rows = [{"patient": row.patient, "due_ms": next(due_times), "request": b""} for row in page]
+        transaction.insert_new(RECLASSIFICATIONS, rows)
 
 
 @SCHEMA.after_restore

@@ -30,6 +30,8 @@ LINK_UNDONE: Final = "link-undone"
 """A link to another provider's patient was wrong, so staff may have relied on a stranger's records."""
 READ_AFTER_RESTRICTION: Final = "read-after-restriction"
 """Staff read records during an outage, after the patient had blocked or erased them at another institution."""
+READ_BEFORE_SENSITIVE: Final = "read-before-sensitive"
+"""Another institution was allowed to read records before they became sensitive."""
 UNDELIVERED_RESULT: Final = "undelivered-result"
 """No clinician can see a result that is critical or could be. An open item of this kind alarms the operator."""
 OLD_RESULTS: Final = "old-results"
@@ -45,6 +47,7 @@ KINDS: Final = (
     MERGE_UNDONE,
     LINK_UNDONE,
     READ_AFTER_RESTRICTION,
+    READ_BEFORE_SENSITIVE,
     UNDELIVERED_RESULT,
     OLD_RESULTS,
 )

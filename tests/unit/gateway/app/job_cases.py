@@ -13,6 +13,7 @@ from consilium.appkit.task_feed import StaffTask
 from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import consent
 from consilium.contracts.records import records
+from consilium.contracts.writing.corrections import CORRECTED
 from consilium.database import (
     care_plans,
     chart_entries,
@@ -37,9 +38,9 @@ from consilium.gateway.subscriptions import schema as subscriptions, topics
 from consilium.gateway.subscriptions.models import ACTIVE, Subscription
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.store import Store
-from consilium.ingest.matching import patient_index
+from consilium.ingest.matching import dependencies, patient_index
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
-from consilium.ingest.matching.tables import ACCOUNTS, DETAILS
+from consilium.ingest.matching.tables import ACCOUNTS, DETAILS, RECLASSIFICATIONS
 from consilium.ledger import codec
 from consilium.ledger.execution import Event
 
@@ -169,6 +170,22 @@ async def _queued_restrictions(site):
 
     store_each(site, pending_restrictions.add, denial)
     return counter(site, pending_restrictions.ENTRIES)
+
+
+@case("categories.charts")
+async def _reclassifications(site):
+    """The ledger does not know these patients, so their charts have nothing to classify."""
+    store_each(site, dependencies.queue, lambda patient: patient)
+    return counter(site, RECLASSIFICATIONS)
+
+
+@case("categories.events")
+async def _relabelled_records(site):
+    """A stand-in finds that each correction has restricted its record."""
+    publish(site, CORRECTED)
+    for job in site.jobs:
+        job.find = mock.AsyncMock(side_effect=lambda entry: entry.event.subjects[0])
+    return missing(counter(site, RECLASSIFICATIONS))
 
 
 @case("sharing.events")

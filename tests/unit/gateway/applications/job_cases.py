@@ -18,7 +18,8 @@ from consilium.applications.devices.database import alerts
 from consilium.applications.devices.database.days import Day
 from consilium.applications.devices.routes import monitoring
 from consilium.applications.devices.workflows import hub, recording
-from consilium.applications.messages.database import notifications, schema as messages_schema
+from consilium.applications.messages.database import notifications, schema as messages_schema, threads
+from consilium.applications.messages.model import Thread
 from consilium.applications.messages.routes import notifier
 from consilium.applications.prescription.database import restrictions, schema as prescription_schema
 from consilium.applications.prescription.database.tables import SlipTables
@@ -31,6 +32,7 @@ from consilium.applications.rewards.model.goals import Participant
 from consilium.applications.rewards.workflows import checks
 from consilium.applications.visit.workflows import appointments
 from consilium.database import member_notices
+from consilium.gateway.applications.context import ApplicationContext
 
 ADA, BEN, CLINIC = b"a" * 16, b"b" * 16, b"c" * 16
 WITHOUT_ITEMS = {
@@ -196,6 +198,18 @@ def bookings_of_dead_patients(work, patch):
     patch(appointments.store, "page_after", listing(work, booking))
     patch(appointments.deaths, "stages", AsyncMock(return_value=dict.fromkeys((ADA, BEN), "deceased")))
     patch(appointments, "_note_death", lambda _, __, appointment: work.do(appointment.patient))
+
+
+@case("messages.restrict")
+def hidden_threads(work, patch):
+    def hide(transaction, patient):
+        threads.hide(
+            transaction, Thread(id=patient.hex(), patient=patient.hex(), team="team", subject="Knee")
+        )
+
+    write(work, messages_schema.SCHEMA, hide)
+    patch(threads, "filed_references", lambda _, thread: [thread.patient])
+    patch(ApplicationContext, "restrict", lambda _, reference: work.do(bytes.fromhex(reference)))
 
 
 @case("messages.notify")

@@ -5,7 +5,9 @@ from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
+from consilium.appkit import sensitivity
 from consilium.appkit.sensitivity import security_labels
+from consilium.client.documents.overrides import SENSITIVE_CODES
 from consilium.client.operations.charts.moving import open_own
 from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.consent import consent
@@ -18,7 +20,7 @@ from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.overrides import hidden_overrides
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
-from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.classification.classifier import UNCLASSIFIED_LABEL, SourcedResource, classify
 from consilium.testkit.memory.network import network
 from tests.unit.gateway.charts.cache_fixtures import charts_of, permit, record
 
@@ -34,6 +36,11 @@ def test_a_sensitive_override_needs_every_category_but_names_none():
     assert set(classify([SourcedResource(None, issue)])[0].classes) == set(SENSITIVE)
     assert [label["code"] for label in issue["meta"]["security"]] == ["unclassified"]
     assert issue["code"] == {"text": "Decision support alert"}
+
+
+def test_the_labels_of_every_releases_overrides_count_as_sensitive():
+    labels = (UNCLASSIFIED_LABEL, *sensitivity.security_labels(sensitivity.UNCLASSIFIED))
+    assert {label["code"] for label in labels} == SENSITIVE_CODES
 
 
 async def read_own(requester, patient, record_ids):

@@ -49,6 +49,7 @@ export default {
   "move.related": "Auch diese Einträge aus demselben Befund oder derselben Nachricht verschieben",
   "move.submit": "Eintrag verschieben",
   "move.done": "Der Eintrag steht jetzt in der Akte von {name}.",
+  "move.left": "Ein Teil, etwa die Originalnachricht, bleibt in der ersten Akte, weil andere Einträge ihn brauchen oder Sie ihn nicht lesen dürfen.",
   "move.withdrawn": "Die Originalnachricht nennt die falsche Person. Sie wurde aus deren Akte entfernt, aber nicht kopiert.",
   "move.open": "Akte von {name} öffnen",
   "refused.records.names_wrong_patient": "Der Text eines Eintrags nennt diese Person und darf deshalb in keine andere Akte. Berichtigen Sie zuerst den Text, oder ziehen Sie den Eintrag zurück und erfassen Sie ihn neu.",

@@ -49,6 +49,7 @@ export default {
   "move.related": "Also move these records from the same report or message",
   "move.submit": "Move the record",
   "move.done": "The record is now in the chart of {name}.",
+  "move.left": "A part, such as the original message, stays in the first chart, because other records need it or you may not read it.",
   "move.withdrawn": "The original message names the wrong patient. It has been removed from that chart, but was not copied.",
   "move.open": "Open the chart of {name}",
   "refused.records.names_wrong_patient": "A record’s text names this patient, so it cannot go into another chart. Correct the text first, or withdraw the record and enter it again.",

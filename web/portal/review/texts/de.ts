@@ -25,6 +25,7 @@ export default {
   "queue.kind.unknown-content": "Unbekannter Inhalt",
   "queue.kind.partly-converted": "Teilweise übernommen",
   "queue.kind.not-recorded": "Nicht gespeichert",
+  "queue.kind.read-before-sensitive": "Einträge, die vor ihrer Einstufung als sensibel gelesen wurden",
   "queue.kind.read-after-restriction": "Nach einer Sperre oder Löschung gelesene Einträge",
   "queue.kind.undelivered-result": "Kritischer Befund, den keine Ärztin und kein Arzt sehen kann",
   "queue.kind.old-results": "Alte kritische Befunde",

@@ -25,6 +25,7 @@ export default {
   "queue.kind.unknown-content": "Unknown content",
   "queue.kind.partly-converted": "Partly converted",
   "queue.kind.not-recorded": "Not recorded",
+  "queue.kind.read-before-sensitive": "Records read before they became sensitive",
   "queue.kind.read-after-restriction": "Records read after a block or an erasure",
   "queue.kind.undelivered-result": "Critical result that no clinician can see",
   "queue.kind.old-results": "Old critical results",

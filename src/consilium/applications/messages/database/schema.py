@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
+from consilium.applications.messages.model import Thread
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 if TYPE_CHECKING:
@@ -88,6 +89,10 @@ NOTIFICATIONS: Final = SCHEMA.table(
     short_lived="A restore must not repeat a notification, and the portal shows the message in any case.",
 )
 """The notifications that the gateway has yet to send."""
+NEWLY_HIDDEN: Final = SCHEMA.table(
+    "newly_hidden", sa.Column("thread", sa.Text, primary_key=True), patient_column()
+)
+"""The hidden threads whose copies in the chart the gateway has yet to restrict."""
 
 SUBSCRIBER_COUNTER: Final = "mailbox.subscribers"
 """The name of the counter that holds the number of patients who have opted in to health tips."""
@@ -115,3 +120,14 @@ def _recount_after_restore(transaction: DatabaseTransaction, was_replayed: bool)
 @SCHEMA.migration
 def _add_subscriber_counter(operations: Operations, transaction: DatabaseTransaction) -> None:
     _recount_subscribers(transaction)
+
+
+@SCHEMA.migration
+def _add_newly_hidden(operations: Operations, transaction: DatabaseTransaction) -> None:
+    """List every hidden thread, because earlier releases left its filed messages as they were."""
+    NEWLY_HIDDEN.create(transaction.connection, checkfirst=True)
+    for page in transaction.pages(THREADS):
+        hidden_rows = [row for row in page if transaction.unpack(row.thread, Thread).is_hidden]
+        transaction.insert_new(
+            NEWLY_HIDDEN, [{"thread": row.id, "patient": row.patient} for row in hidden_rows]
+        )

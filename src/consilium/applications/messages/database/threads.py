@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.applications.messages.database import files, notifications, teams
-from consilium.applications.messages.database.schema import MESSAGES, THREADS
+from consilium.applications.messages.database.schema import MESSAGES, NEWLY_HIDDEN, THREADS
 from consilium.applications.messages.errors import ALREADY_SENT, RATE_LIMITED, UNKNOWN_THREAD
 from consilium.applications.messages.model import (
     FILES_BYTES_MAX,
@@ -81,7 +81,34 @@ def messages_of(transaction: DatabaseTransaction, thread: Thread) -> list[Messag
 
 def mark_filed(transaction: DatabaseTransaction, thread: Thread, message: Message, reference: str) -> None:
     """Record a message's reference in the chart. Raises Refused `messages.unknown_thread` after an erasure."""
-    update_message(transaction, get(transaction, thread.id), replace(message, filed_as=reference))
+    stored_thread = get(transaction, thread.id)
+    update_message(transaction, stored_thread, replace(message, filed_as=reference))
+    if stored_thread.is_hidden and not thread.is_hidden:  # It was hidden while the message was being filed.
+        hide(transaction, stored_thread)
+
+
+def hide(transaction: DatabaseTransaction, thread: Thread) -> None:
+    """Hide a thread from all representatives, and queue the restriction of its filed messages."""
+    save(transaction, thread.hidden())
+    patient_ref = transaction.database.patient_ref(bytes.fromhex(thread.patient))
+    transaction.insert_new(NEWLY_HIDDEN, {"thread": thread.id, "patient": patient_ref})
+
+
+def newly_hidden(transaction: DatabaseTransaction, limit: int) -> list[Thread]:
+    """Return the hidden threads whose filed messages may not be restricted yet."""
+    query = THREADS.select().join(NEWLY_HIDDEN, NEWLY_HIDDEN.c.thread == THREADS.c.id).limit(limit)
+    return [transaction.unpack(row.thread, Thread) for row in transaction.execute(query).all()]
+
+
+def filed_references(transaction: DatabaseTransaction, thread: Thread) -> list[str]:
+    """Return the chart's references of a thread's filed messages."""
+    return [message.filed_as for message in messages_of(transaction, thread) if message.filed_as]
+
+
+def mark_restricted(transaction: DatabaseTransaction, thread: Thread, references: Collection[str]) -> None:
+    """Take a thread off that list, unless it has filed messages besides these."""
+    if set(references).issuperset(filed_references(transaction, thread)):
+        transaction.execute(NEWLY_HIDDEN.delete().where(NEWLY_HIDDEN.c.thread == thread.id))
 
 
 def update_message(transaction: DatabaseTransaction, thread: Thread, message: Message) -> None:

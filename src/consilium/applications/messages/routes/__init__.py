@@ -6,7 +6,7 @@ from typing import Final
 
 from consilium.appkit import InboxFeed, Job, Role, Route, Routes
 from consilium.applications.messages.model import FILES_BYTES_MAX, Tip
-from consilium.applications.messages.routes import inbox, notifier, tips, views
+from consilium.applications.messages.routes import filed_copies, inbox, notifier, tips, views
 
 MESSAGE_BYTES_MAX: Final = FILES_BYTES_MAX * 4 // 3 + 64 * 1024
 """The request size limit for a message. It allows for attachments encoded in base64."""
@@ -29,7 +29,11 @@ ROUTES: Final = Routes(
         "messages.unknown_thread": 404,
     },
     inbox=InboxFeed("answer", "message", inbox.awaiting_reply),
-    jobs=(Job("notify", 3.0, notifier.notify_patients), Job("expire", 3_600.0, notifier.expire_uploads)),
+    jobs=(
+        Job("notify", 3.0, notifier.notify_patients),
+        Job("expire", 3_600.0, notifier.expire_uploads),
+        Job("restrict", 3.0, filed_copies.restrict_hidden),
+    ),
     routes=(
         Route(
             "GET",

@@ -127,8 +127,9 @@ async def change(context: Context, request: Request) -> Response:
         if changes.is_done is not None:
             thread = replace(thread, is_done=changes.is_done)
         if changes.is_confidential:
-            thread = thread.hidden()
-        threads.save(transaction, thread)
+            threads.hide(transaction, thread)
+        else:
+            threads.save(transaction, thread)
 
     await store_of(context).run(apply, write=True)
     return Response(patients=[bytes.fromhex(original_thread.patient)])

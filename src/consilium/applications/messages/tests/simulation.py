@@ -84,6 +84,8 @@ def may_open(world, thread, name):
 def add_message(world, thread, marker):
     def rule(reader):
         in_chart = marker in thread.filed_markers and may_read_copy(world, reader, item)
+        if marker in thread.filed_markers and thread.hidden.holds is not False:
+            in_chart = None  # The copy becomes restricted, and the model does not have that category.
         return any_of((may_open(world, thread, reader.name), in_chart))
 
     times, now_ms = world.state(SendingTimes), world.model.now_ms()

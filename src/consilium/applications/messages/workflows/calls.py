@@ -88,7 +88,7 @@ def hide(transaction: DatabaseTransaction, request: PatientRequest) -> None:
     thread = _require_readable(transaction, request, request.value)
     if request.signer != request.patient:
         raise UNKNOWN_THREAD("only the patient can hide a conversation")
-    threads.save(transaction, thread.hidden())
+    threads.hide(transaction, thread)
 
 
 def send(transaction: DatabaseTransaction, request: PatientRequest) -> str:

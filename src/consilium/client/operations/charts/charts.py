@@ -213,6 +213,8 @@ async def read_records(
                 session, custodian, access_request, patience_s, with_files=with_files
             )
         except Refused as refusal:
+            if refusal.detail == reading.REPLACED[1]:
+                return access_request, Slice(access_request, ())
             if refusal.code not in LOST:
                 return access_request, refusal
             lost_records = tuple(

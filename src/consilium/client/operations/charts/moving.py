@@ -22,13 +22,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.content_ids import content_ids_in, with_copies
+from consilium.client.content_ids import content_ids_in, move_erasure_id, with_copies
 from consilium.client.crypto import records as sealing
 from consilium.client.crypto.envelope import Context, HeaderFields, verify_anchor
 from consilium.client.documents import part2_notice
 from consilium.client.linking.accounts import as_patient
 from consilium.client.operations.charts import access as reading, erasure as erasing, files
 from consilium.client.operations.charts.access import Opened
+from consilium.client.operations.charts.parts import family_of
+from consilium.client.operations.charts.record_links import links_of
 from consilium.client.operations.records import contents, records as recording, writing
 from consilium.client.operations.records.readers import ReadBy as ReadBy, readers_of
 from consilium.client.operations.records.records import Payload
@@ -61,9 +63,9 @@ class Moved:
     """The result of a move: `record` in the chart of `patient` replaces `old`.
 
     `erasure` is the verdict on the old record. It is `pending` if only the author requested it: the patient can
-    contest it until `due_ms`, and the old record stays readable. Repeating the move after that time, or at any time
-    with the patient's wallet, carries out the erasure. `read_by` lists who was allowed to read the old record,
-    oldest first.
+    contest it until `due_ms`, and only she and the author can read the old record. Repeating the move after that
+    time, or at any time with the patient's wallet, carries out the erasure. `read_by` lists who was allowed to
+    read the old record, oldest first.
     """
 
     old: bytes
@@ -98,6 +100,7 @@ async def move(
 ) -> Moved:
     """Re-encrypt a record to other categories or another account, and erase the original with its earlier versions.
 
+    Its own results and files follow it to another account, or from the general category to a sensitive one.
     Calling it again resumes after an interruption. A record that has been corrected cannot be moved.
 
     Args:
@@ -163,6 +166,14 @@ async def move(
             raise Refused("records.same_place", record.hex())
         await _require_no_hold(session, original)
         decrypted_record = await _open(session, original, wallet, custodians)
+        is_relabelled = target_patient == original.patient
+        for part_id in await _parts_to_move(
+            session, original, decrypted_record, wallet, codes if is_relabelled else None
+        ):
+            part_classes = codes if is_relabelled else None
+            await move(
+                session, part_id, part_classes, wallet=wallet, to=to, custodians=custodians, vaults=vaults
+            )
         now_ms = await session.tip_ms()
         original_reference = (
             (RECORD_SYSTEM, record)
@@ -291,6 +302,46 @@ async def _load_original(session: Session, record_id: bytes) -> _Original:
     )
 
 
+async def _parts_to_move(
+    session: Session,
+    original: _Original,
+    record: Opened,
+    wallet: Wallet | None,
+    new_classes: Sequence[int] | None,
+) -> list[bytes]:
+    """Return the results and files that follow a record. Without `new_classes`, it moves to another account.
+
+    A part keeps its category if it is sensitive already, so no move lowers a part's protection.
+    """
+    links = links_of(record.header.fields, record.payload)
+    if not (links.results or links.attachments) or (
+        new_classes is not None and set(new_classes) == {GENERAL}
+    ):
+        return []
+    reader = (
+        session
+        if wallet is None or original.record.author == session.identity
+        else as_patient(session, wallet)
+    )
+    family = await family_of(reader, original.patient, [original.identifier])
+    taken_ids = family.select("move" if new_classes is None else "relabel").taken
+    general_id, _, _ = await recording.general_compartment(session, original.patient)
+    chart = family.chart
+    # Only the record's direct parts are listed, because each of them takes its own.
+    direct_ids = chart.versions(
+        target_id
+        for name in (*links.results, *links.attachments)
+        for target_id in chart.targets(original.identifier, name)
+    )
+    return sorted(
+        part_id
+        for part_id in taken_ids & (family.results | family.files) & direct_ids
+        if chart.lines[part_id].later is None
+        if new_classes is None
+        or (chart.lines[part_id].compartment == general_id == original.record.compartment)
+    )
+
+
 def _all_compartments(record: records.Record) -> set[bytes]:
     return {record.compartment, *record.also}
 
@@ -393,6 +444,13 @@ async def _erase(
     requester = session if wallet is None else as_patient(session, wallet)
     erasure_id = own_id(requester.wallet, "erasure of a moved record", original.identifier)
     erasure = await session.state(erasure_types.ERASURES, erasure_id)
+    if (
+        erasure is None and wallet is None
+    ):  # Under this id, custodians refuse the record while its erasure waits.
+        public_id = move_erasure_id(original.identifier)
+        public_erasure = await session.state(erasure_types.ERASURES, public_id)
+        if public_erasure is None or public_erasure.requested_by == session.identity:
+            erasure_id, erasure = public_id, public_erasure
     if erasure is None and not original.is_erased:
         verdict, _ = await erasing.request(
             requester,

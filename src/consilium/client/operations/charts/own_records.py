@@ -98,6 +98,7 @@ async def read_own(
             `identity.*`, `credential.lapsed`, `rpc.*`, `consent.unknown_purpose`.
     """
     employer = (await session.identity_of(session.identity)).sponsor or session.identity
+    is_strict = record_ids is not None and not partial
     if record_ids is None:
         lines = await records_of(session.rpc, patient)
         own_lines = [line for line in lines if line.visible and not line.erased and line.author == employer]
@@ -105,7 +106,11 @@ async def read_own(
     outcomes = await _Reader(session, purpose, patient, employer, large_keys).read(record_ids)
     fetched_records = Fetched(
         tuple(outcome for outcome in outcomes if isinstance(outcome, Opened)),
-        tuple(outcome for outcome in outcomes if isinstance(outcome, Withheld)),
+        tuple(
+            outcome
+            for outcome in outcomes
+            if isinstance(outcome, Withheld) and (is_strict or outcome.refusal.detail != rpc.HIDDEN_OVERRIDE)
+        ),
     )
     if fetched_records.withheld and not partial:
         raise withheld_refusal(fetched_records)

@@ -31,12 +31,16 @@ PIECE_WAIT_S: Final = 120.0
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """The `size` bytes of one new content record. `pieces` is read once, in a thread, like `Spool.read`."""
+    """The `size` bytes of one new content record. `pieces` is read once, in a thread, like `Spool.read`.
+
+    A copy also has its `source`, from which a small one is read without keeping a thread waiting.
+    """
 
     pieces: Iterable[bytes]
     size: int
     header: HeaderFields
     record_id: bytes = field(default_factory=new_content_id)
+    source: AsyncIterator[bytes] | None = None
 
 
 def copy_of(key: RecordKey, sources: Sequence[RangeSource], header: HeaderFields) -> Content:
@@ -60,7 +64,7 @@ def copy_of(key: RecordKey, sources: Sequence[RangeSource], header: HeaderFields
             yield piece
 
     header = msgspec.structs.replace(header, media_type=key.header.fields.media_type)
-    return Content(pieces(), key.header.payload_bytes, header)
+    return Content(pieces(), key.header.payload_bytes, header, source=plaintext)
 
 
 async def own_key(
@@ -116,8 +120,11 @@ async def store_contents(
 async def _upload(session: Session, folder: Path, content: Content, author: Author, place: Place) -> Seals:
     rpc = session.rpc
     context = Context(session.chain_id, content.record_id, place.compartment, place.epoch, author.institution)
+    plaintext = content.pieces
+    if content.source is not None and content.size <= READ_BYTES:
+        plaintext = [piece async for piece in content.source]
     pieces, seals = seal_pieces(
-        content.pieces, content.size, context, place.point, author.keys, place.custodians, content.header
+        plaintext, content.size, context, place.point, author.keys, place.custodians, content.header
     )
     if content.size <= READ_BYTES:
         await rpc.put_envelopes([await asyncio.to_thread(b"".join, pieces)])

@@ -62,7 +62,7 @@ export default {
   "messages.readers.theirs": "Auch die vertretene Person kann diese Unterhaltung lesen.",
   "messages.readers.sharedTheirs": "Auch die vertretene Person und alle ihre gesetzlichen Vertreter können diese Unterhaltung lesen.",
   "messages.hide": "Niemanden mehr mitlesen lassen",
-  "messages.hiddenButFiled": "Die Unterhaltung ist jetzt privat. Einige Nachrichten stehen bereits in Ihrer Akte, wo Sorgeberechtigte sie lesen können. Bitten Sie das Team, sie in eine geschützte Kategorie zu verschieben, oder löschen Sie sie dort. Dann werden sie auch hier gelöscht.",
+  "messages.hiddenButFiled": "Die Unterhaltung ist jetzt privat. Einige Nachrichten stehen bereits in Ihrer Akte. Das Krankenhaus schützt jetzt auch diese Kopien, aber Sorgeberechtigte können sie schon gelesen haben.",
   "messages.hidden": "Jetzt können nur noch Sie und das Team diese Unterhaltung lesen.",
   "messages.unread": { one: "1 ungelesene Nachricht", other: "{count} ungelesene Nachrichten" },
   "tips.nav": "Gesundheitstipps",

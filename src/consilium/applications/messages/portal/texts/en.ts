@@ -62,7 +62,7 @@ export default {
   "messages.readers.theirs": "The patient can also read this conversation.",
   "messages.readers.sharedTheirs": "The patient and all their legal guardians can also read this conversation.",
   "messages.hide": "Make this conversation private",
-  "messages.hiddenButFiled": "The conversation is now private. Some messages were already filed in your health record, where a guardian may read them. Ask the team to move them to a restricted category, or erase them under “My records”, which also erases them here.",
+  "messages.hiddenButFiled": "The conversation is now private. Some messages were already filed in your health record. The hospital now restricts those copies too, but a guardian may already have read them.",
   "messages.hidden": "Now only you and the team can read this conversation.",
   "messages.unread": { one: "1 unread message", other: "{count} unread messages" },
   "tips.nav": "Health tips",

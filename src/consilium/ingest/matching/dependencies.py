@@ -1,0 +1,59 @@
+"""Remember which names a chart's records inherit categories from, and which charts must be classified again.
+
+For example, a result names an order that has not arrived. The import stores a keyed hash of that name. When a sensitive
+order with the name arrives, its import finds the hash and queues the chart for `gateway.categories`.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction
+from consilium.ingest.matching.tables import DEPENDENCIES, RECLASSIFICATIONS
+
+NAMES_PER_STATEMENT: Final = 500
+
+
+def note(transaction: DatabaseTransaction, account: bytes, names: Collection[str]) -> None:
+    """Store that some of an account's records inherit the categories of these names."""
+    patient_ref = transaction.database.patient_ref(account)
+    name_hashes = _hashes(transaction, account, names)
+    transaction.insert_new(DEPENDENCIES, [{"patient": patient_ref, "name": name} for name in name_hashes])
+
+
+def may_have_dependents(transaction: DatabaseTransaction, account: bytes, names: Collection[str]) -> bool:
+    """Return whether a record inherits from one of these names. That is unknown while its chart is queued."""
+    if list(transaction.rows_of(RECLASSIFICATIONS, account)):
+        return True
+    name_hashes = _hashes(transaction, account, names)
+    query = sa.select(DEPENDENCIES.c.name).where(
+        DEPENDENCIES.c.patient == transaction.database.patient_ref(account)
+    )
+    return any(
+        transaction.execute(
+            query.where(DEPENDENCIES.c.name.in_(name_hashes[start : start + NAMES_PER_STATEMENT]))
+        ).first()
+        for start in range(0, len(name_hashes), NAMES_PER_STATEMENT)
+    )
+
+
+def queue(transaction: DatabaseTransaction, account: bytes) -> None:
+    """Make the gateway classify a chart's records again, even if it is doing so right now."""
+    patient_ref = transaction.database.patient_ref(account)
+    if transaction.admits(RECLASSIFICATIONS, patient_ref):
+        row = {"patient": patient_ref, "due_ms": 0, "request": secrets.token_bytes(8)}
+        transaction.upsert(RECLASSIFICATIONS, row | {"account": transaction.encrypt(patient_ref, account)})
+
+
+def finish(transaction: DatabaseTransaction, account: bytes, request: bytes) -> None:
+    """Take a chart off the queue, unless it has been queued again since this request."""
+    is_chart = RECLASSIFICATIONS.c.patient == transaction.database.patient_ref(account)
+    transaction.execute(RECLASSIFICATIONS.delete().where(is_chart, RECLASSIFICATIONS.c.request == request))
+
+
+def _hashes(transaction: DatabaseTransaction, account: bytes, names: Collection[str]) -> list[bytes]:
+    return [transaction.database.lookup("intake.dependency", account, name) for name in names]
