@@ -7,11 +7,13 @@ import base64
 import json
 import sys
 from dataclasses import replace
+from datetime import UTC, datetime
 from unittest.mock import patch
 
 from consilium import sdk
 from consilium.client.content_ids import CONTENT_URN, new_content_id
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.consent import representation
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import records
 from consilium.client.session import new_id
@@ -230,11 +232,27 @@ async def waiting_erasures_end_without_a_second_request(region):
     )
     (new_letter_id,) = await region.store(gil, letter_with(reused_id))
 
+    # Dora is Hal's guardian. She may erase his result, but not read its message.
+    hal, guardian = await region.patient("Hal"), world.session(dora)
+    hals_result_id = await region.send_results(hal, 481.75, 7.25)
+    year = datetime.fromtimestamp(world.model.now_ms() // 1_000, UTC).year
+    end_ms = int(datetime(year + 2, 1, 1, tzinfo=UTC).timestamp()) * 1_000
+    appointment = await representation.appointment(world.session(hal), guardian.identity, "guardian", end_ms)
+    await representation.appoint(world.session(hal), appointment)
+    await region.wait(2)
+    guardians_verdict, _ = await sdk.erasure.request(
+        guardian, "recorded-in-error", patient=world.identity(hal), record_ids=[hals_result_id]
+    )
+
     await region.restart_node(north)
     await region.wait()
     assert "SCAN" not in await region.south_reads(eva)
     await region.pass_contest_period()
     await sdk.erasure.carry_out(north.session, verdict.erasure)
+    await sdk.erasure.carry_out(guardian, guardians_verdict.erasure)
+    is_complete, remaining_ids = await region.status(guardians_verdict.erasure)
+    assert (is_complete, len(remaining_ids)) == (False, 1)
+    assert "481.75" not in await region.south_reads(hal)
 
     assert await region.living_ids(dora) & {images_id, message_id, other_images_id} == {other_images_id}
     assert await region.status(erasure_ids[eva]) == (True, set())
