@@ -170,9 +170,11 @@ async def every_sequence_protects_an_orders_result_and_report(region):
 async def a_corrected_order_protects_its_result_and_the_privacy_officer_is_told(region):
     await region.put_order(patient := await region.patient(), "Serum test")
     await region.put_result(patient)
-    assert len(await region.search("South", patient, "Observation")) == 1
+    (result,) = await region.search("South", patient, "Observation")
     await region.put_order(patient)
     await region.come_to_rest()
+    reader = region.world.session("South-prescriber")
+    assert not (await sdk.access.request(reader, "TREAT", record_ids=[bytes.fromhex(result["id"])])).allowed
     assert b"Reactive" not in await region.readable(patient)
     assert not await region.search("South", patient, "Observation")
     readers = {detail.location for item in region.notices(patient) for detail in item.description.details}

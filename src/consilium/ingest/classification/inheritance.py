@@ -58,7 +58,7 @@ class StoredRecord:
         self.names += names_of(sourced_resource, table)
         self.labelled, self.is_narrative = label_classes(resource, table), is_narrative(resource, table)
         if resource.get("resourceType") == "MedicationStatement" and decision_of(resource):
-            # Whoever may read an order must be able to read its stop, whatever the reason for the stop.
+            # Every reader of an order must be able to read its stop, whatever the reason for the stop.
             self.sources += _references(resource, "derivedFrom")
             return
         self.sources += sources_of(resource, table)
