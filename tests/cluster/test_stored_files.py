@@ -175,12 +175,12 @@ async def test_staff_move_a_large_file(ward, route, tmp_path):
 async def test_staff_move_and_restrict_a_study(ward):
     region = ward.region
     wrong, right = await region.patient(), await region.patient()
-    await region.hospital.store(images := list(generate_study(wrong.resource, 2, seed=7)))
+    await region.hospital.store(list(generate_study(wrong.resource, 2, seed=7)))
     (study,) = await ward.found(ward.doctor, wrong, 1, "ImagingStudy")
     await ward.move(study["id"], wrong, right)
     (study,) = await ward.found(ward.reader, right, 1, "ImagingStudy")
     await ward.found(ward.reader, wrong, 0, "ImagingStudy")
-    assert await region.clinic.retrieve(f"studies/{study_uid(7)}?PatientID={right.id}") == images
+    assert (await ward.reader.get(f"/dicomweb/studies/{study_uid(7)}?PatientID={right.id}")).status == 409
 
     await ward.found(ward.doctor, right, 1, "ImagingStudy")
     copy_ids = content_ids_in((await ward.label(f"ImagingStudy/{study['id']}", PSYCHIATRY)).body)
