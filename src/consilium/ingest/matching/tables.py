@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.database.suspensions import suspend
 from consilium.runtime.clock import wall_ms
 
@@ -131,7 +131,10 @@ RECLASSIFICATIONS: Final = SCHEMA.table(
 )
 """The charts whose records must be classified again. Each new request gets a random id."""
 BOOKMARKS: Final = SCHEMA.table(
-    "bookmarks", sa.Column("job", sa.Text, primary_key=True), sa.Column("bookmark", sa.Text, nullable=False)
+    "bookmarks",
+    sa.Column("job", sa.Text, primary_key=True),
+    sa.Column("bookmark", sa.Text, nullable=False),
+    unowned=Unowned("A job's position in the ledger concerns no patient.", until="the database is deleted"),
 )
 BACKLOG_INTERVAL_MS: Final = 500
 """The time between two charts that are classified again after an upgrade."""

@@ -131,7 +131,9 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
         b"what was before it",
     ]
     assert plaintext_in(database, personal) == []
-    assert rows_about(database, ACCOUNT) == {table.name for table in SCHEMA.tables}
+    journal.note_dependencies(ACCOUNT, ["ServiceRequest/1"])
+    journal.queue_reclassification(ACCOUNT)
+    assert rows_about(database, ACCOUNT) == {table.name for table in SCHEMA.tables} - {"intake_bookmarks"}
 
     database.erase(ACCOUNT, plugins.schemas())
     assert rows_about(database, ACCOUNT) == set()

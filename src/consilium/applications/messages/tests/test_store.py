@@ -278,7 +278,8 @@ def test_tips_reach_only_those_who_have_opted_in(clinic):
 
 
 def test_the_export_is_complete_and_an_erasure_leaves_no_row(clinic):
-    clinic.reply(clinic.call("send", clinic.draft(files=[clinic.upload(PDF)])))
+    clinic.reply(thread_id := clinic.call("send", clinic.draft(files=[clinic.upload(PDF)])))
+    clinic.call("hide", thread_id)
     clinic.upload(b"%PDF- never sent")
     clinic.call("subscribe", {"is_on": True})
     exported = clinic.run(lambda transaction: list(privacy.export(transaction, ADA)))
