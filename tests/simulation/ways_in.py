@@ -293,9 +293,15 @@ async def a_report_in_two_charts_opens_a_notice(way):
 async def every_numbered_record_in_two_charts_opens_a_notice(way):
     world, time = way.world, f"{way.collected:{inputs.HL7_TIME}}"
     segments_by_label = {
-        "Order P{}": ("ORM^O01", f"ORC|NW|P{{}}|||||||{time}", f"OBR|1|P{{}}||{SODIUM}^Sodium^LN"),
-        "Order M{}": ("RDE^O11", f"ORC|NW|M{{}}|||||||{time}", "RXE||^Ramipril 5 mg|5||mg"),
+        "Order P{}": ("ORM^O01", "ORC|NW|P{}|||||||{now}", f"OBR|1|P{{}}||{SODIUM}^Sodium^LN"),
+        "Order M{}": ("RDE^O11", "ORC|NW|M{}|||||||{now}", "RXE||^Ramipril 5 mg|5||mg"),
         "Vaccination V{}": ("VXU^V04", "ORC|RE||V{}", f"RXA|0|1|{time}||140^Influenza^CVX|0.5|mL"),
+        "Dispensation R{}": ("RDS^O13", "ORC|RE|R{}", f"RXD|1|^Ramipril 5 mg|{time}|28|||R{{}}"),
+        "": (
+            "VXU^V04",
+            "ORC|RE||9999",
+            f"RXA|0|1|{time}||03^MMR^CVX|999{'|' * 12}00^Parental decision^NIP002||RE",
+        ),
         "Visit S{}": ("ADT^A01", f"PV1|1|I{'|' * 17}S{{}}{'|' * 25}{time}"),
         "Document D{}": (
             "MDM^T02",
@@ -308,8 +314,9 @@ async def every_numbered_record_in_two_charts_opens_a_notice(way):
         for sent, number in ((wrong, wrong.number), (right, right.number), (right, wrong.number)):
             assert await way.open_items() == [], label
             inputs.next_second(world)
+            now = f"{inputs.senders_time(world):{inputs.HL7_TIME}}"
             person = replace(world.person(sent.patient), institution=NORTH)
-            numbered_segments = [segment.format(number) for segment in segments]
+            numbered_segments = [segment.format(f"{number:04}", now=now) for segment in segments]
             demographics = f"{sent.family}^{sent.patient}||{sent.born.replace('-', '')}"
             message = inputs.hl7_message(
                 world, person, kind, f"R{next(_numbers)}", numbered_segments, demographics=demographics
@@ -318,8 +325,10 @@ async def every_numbered_record_in_two_charts_opens_a_notice(way):
             await world.settle()
             await world.network.pause(2)
         notices = await way.member.command("review", "list")
-        assert [notice["label"] for notice in notices] == [label.format(wrong.number)], (label, notices)
-        await way.member.command("review", "discard", str(notices[0]["id"]), "--reason", "Done")
+        expected_labels = [label.format(f"{wrong.number:04}")] if label else []
+        assert [notice["label"] for notice in notices] == expected_labels, (label, notices)
+        for notice in notices:
+            await way.member.command("review", "discard", str(notice["id"]), "--reason", "Done")
 
 
 async def an_erased_study_leaves_the_review_queue(way):

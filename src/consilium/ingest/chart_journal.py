@@ -271,7 +271,7 @@ class ChartJournal:
     ) -> list[UnresolvedChange]:
         """Store the chart of some records, and return a notice for each that another person's chart has too."""
         records = resent_records.distinctive(records)
-        names = dict.fromkeys(map(resent_records.placement_name, records), 0)
+        names = {name: 0 for record in records for name in resent_records.placement_names(record)}
         placements = await self.database.write_grouped(self._journal.place, patient, names)
         if not (accounts := {placement.identity for placement in placements}):
             return []
@@ -282,7 +282,7 @@ class ChartJournal:
             fingerprinter = Fingerprinter(self._session.wallet.root, account)
             notices += [
                 UnresolvedChange(
-                    patient + account + resent_records.placement_name(record).encode(),
+                    patient + account + resent_records.placement_names(record)[0].encode(),
                     f"{resent_records.NAMES_BY_KIND[record.kind]} {record.identifier.partition('|')[2]}",
                     resent_records.NOTICE.format(account=account.hex()),
                 )

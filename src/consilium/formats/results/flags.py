@@ -12,6 +12,7 @@ from typing import Any, Final
 from consilium.formats.clinical.records import fold
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.values import codings, text
+from consilium.formats.results.comments import announces_critical_result
 
 OwnFlags = Mapping[tuple[str, str], str]
 """The standard flag for each of the senders' own flags, by code system and lower-case code."""
@@ -94,13 +95,6 @@ _CRITICAL_WORD: Final = re.compile(
     r"(?:crit|critical[a-z]*|pani[ck][a-z]*|alarm[a-z]*|alert (?:high|low|value)|(?:high|low) alert|life.threatening"
     r"|(?:hoch)?krit(?:isch[a-z]*)?|lebens(?:bedrohlich|gefahrlich)[a-z]*|extremwert|hh|ll|aa)\b"
 )
-_ANNOUNCEMENT: Final = re.compile(
-    r"\b(?:(?:critical|panic) (?:lab[a-z]* |test |high |low )?(?:value|result|finding)s?"
-    r"|kritische[rsn]? (?:labor)?(?:wert|befund|ergebnis)[a-z]*|(?:panik|alarm)wert[a-z]*)\b"
-    r"(?![ :=]*(?:is |are |ab |uber |unter |above |below )?[<>\u2264\u2265])"
-)
-"""Matches "critical value called to the ward", but not the limit in "critical value: >6.0"."""
-_NEGATION: Final = re.compile(r"\b(?:no|not|non|without|nicht|kein[a-z]*|ohne)\b")
 _HIGH_WORD: Final = re.compile(r"\b(?:hh?|hi|high|above|elevated|hoch|hohe[a-z]?|erhoe?ht[a-z]*)\b")
 _LOW_WORD: Final = re.compile(r"\b(?:ll?|lo|low|below|tief|niedrig[a-z]*|erniedrigt[a-z]*)\b")
 
@@ -114,15 +108,6 @@ def flag_in_words(words: str) -> str:
         return ""
     is_high, is_low = bool(_HIGH_WORD.search(phrase)), bool(_LOW_WORD.search(phrase))
     return "AA" if is_high == is_low else "HH" if is_high else "LL"
-
-
-def announces_critical_result(comment: str) -> bool:
-    """Return whether a comment speaks of a critical value or finding in a clause that has no negation."""
-    clauses = (fold(clause) for clause in re.split(r"[;,\n]|\.\s", comment))
-    return any(
-        (mention := _ANNOUNCEMENT.search(clause)) and not _NEGATION.search(clause, 0, mention.start())
-        for clause in clauses
-    )
 
 
 def critical_conclusion(concept: Any, own_flags: OwnFlags | None = None) -> str:

@@ -17,7 +17,7 @@ import msgspec
 
 from consilium.formats.fhir.display import concept_text, mapping
 from consilium.formats.fhir.values import Resource, code, codes, parts, text
-from consilium.formats.results import flags
+from consilium.formats.results import comments, flags
 from consilium.formats.results.limits import ABOVE_LIMIT, BELOW_LIMIT, NOT_COMPARABLE, Limit, limit_flag
 from consilium.formats.results.ranges import range_flag
 
@@ -28,7 +28,8 @@ _OFF_SCALE: Final = (">", "<")
 """HL7 defines these flags as beyond the instrument's scale, and some laboratories use them for panic values."""
 IN_COMMENT: Final = "see comment"
 """The flag of a result whose comment calls it critical."""
-_COMMENT_WORD: Final = re.compile(rb"(?i)critical|pani[ck]|kritisch|alarmwert")
+_COMMENT_WORD: Final = re.compile(rf"(?i)\b(?:hoch|n)?(?:{comments.CRITICAL_WORDS})".encode())
+"""In JSON, the letter n of an escaped line break can precede a word."""
 _FLAG_ELEMENT: Final = re.compile(rb'"(?:interpretation|conclusionCode)"')
 _CACHED_FLAGS_MAX: Final = 1_024
 _CACHED_FLAG_BYTES_MAX: Final = 512
@@ -136,15 +137,23 @@ def _ranks_of(measurement: Resource, rules: ResultRules, age_days: int | None) -
             own_code for system, own_code in codes(conclusion) if system == flags.SENDERS_FLAG
         ]:
             yield Rank("unclear", min(own_codes))
-    comments = (measurement.get("conclusion"), *(note.get("text") for note in parts(measurement.get("note"))))
-    if not is_normal and any(
-        flags.announces_critical_result(text(comment)) for comment in comments if comment
+    # A sender may set N by default, so that flag does not rule out a call to the ward.
+    if (comment := _comments_of(measurement)) and (
+        comments.reports_notification(comment) if is_normal else comments.announces_critical_result(comment)
     ):
         yield Rank("unclear", IN_COMMENT)
     if flag := limit_flag(measurement, rules.limits, age_days):
         yield Rank("unclear" if flag == NOT_COMPARABLE else level_of(flag), flag)
     if not is_judged and (flag := range_flag(measurement)):
         yield Rank("abnormal", flag)
+
+
+def _comments_of(measurement: Resource) -> str:
+    """Return a result's own words: its value if that is text, its conclusion and its notes."""
+    texts = [text(measurement.get(name)) for name in ("valueString", "conclusion")]
+    texts.append(text(mapping(measurement.get("valueCodeableConcept")).get("text")))
+    notes = "\n".join(text(note.get("text")) for note in parts(measurement.get("note")))
+    return ";".join(filter(None, (*texts, notes)))
 
 
 def _age_days(birth_date: str, *results: Resource) -> int | None:

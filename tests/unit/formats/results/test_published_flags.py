@@ -116,3 +116,12 @@ def test_a_fhir_report_without_a_status_does_not_finish_a_preliminary_result():
         "result": [{"reference": "Observation/1"}],
     }
     assert outcome_of_resources(report, {"resourceType": "Observation", "status": "preliminary"}) == "started"
+
+
+@pytest.mark.parametrize(
+    ("line", "needs_person"),
+    [("Critical result: tension pneumothorax", True), ("No critical findings.", False)],
+)
+def test_a_line_of_a_reports_text_can_call_it_critical(line, needs_person):
+    report = message("F", f"OBX|1|TX|36643-5&GDT^Chest^LN||{line}||||||F").one("DiagnosticReport")
+    assert rank(report).needs_person == needs_person

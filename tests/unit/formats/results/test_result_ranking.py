@@ -190,6 +190,38 @@ def test_a_wrong_rule_is_refused(tmp_path, settings):
             "normal",
         ),
         ({"conclusion": "No acute or critical findings."}, "unflagged"),
+        *(
+            ({"note": [{"text": line} for line in comment.split("|")]}, "unclear")
+            for comment in (
+                "Critical K called to and read back by RN Jones",
+                "CRITICAL",
+                "Repeated.\nPANIC called to ward",
+                "Kalium kritisch erh\u00f6ht",
+                "Extremwert telefonisch durchgegeben",
+                "Critical value >8.0 called to Dr Lee",
+                "Sample not hemolyzed - critical value called",
+                "Not hemolyzed, critical value",
+                "This is a critical|value.",
+                "Critical results are discussed with the ward at 14:05",
+                "Critical value, no answer on the ward",
+            )
+        ),
+        *(
+            ({"conclusion": comment}, "unflagged")
+            for comment in (
+                "Critical findings: none",
+                "Kritischer Befund: nein",
+                "No acute, urgent, or critical findings.",
+                "Critical values are phoned to the ordering physician",
+                "Kritische Werte werden telefonisch mitgeteilt.",
+                "Result called to critical care",
+                "History of panic attacks, discussed with her.",
+                "Hematocrit called to the ward",
+            )
+        ),
+        ({"valueString": "CRITICAL VALUE: Gram-negative rods"}, "unclear"),
+        ({"valueCodeableConcept": {"text": "Critical result: malaria parasites"}}, "unclear"),
+        ({"note": [{"text": "Critical value called"}], "interpretation": [{"text": "Normal"}]}, "unclear"),
         ({"conclusionCode": [{"text": "No acute or critical findings"}]}, "unflagged"),
         ({"conclusionCode": [{"coding": [{"code": "371631005", "display": "Panic disorder"}]}]}, "unflagged"),
         ({"conclusionCode": [{"text": "AA amyloidosis"}]}, "unflagged"),

@@ -35,6 +35,7 @@ MEDICINES = (
 """No other group uses these, and a story prescribes each of them once."""
 CONSENT_CHANCE, ENDING_CHANCE = 0.7, 0.7
 JOB_ROUNDS, JOB_ROUND_S = 3, 5
+RETRY_ROUNDS = 3
 MERGE_PATCH = {"Content-Type": "application/merge-patch+json"}
 
 
@@ -66,7 +67,7 @@ def is_plain(world, hospital, patient):
     )
 
 
-async def entry_of(world, hospital, medicine):
+async def entry_of(world, hospital, medicine, *, is_expected=False):
     """Return the chart entry of a prescription as a hospital's prescriber sees it, or skip the action."""
     item, prescriber = require(world.state(Slips).get(medicine)).item, employee(hospital, "prescriber")
     require(hospital in hospitals(world) and item.author in hospitals(world))
@@ -75,11 +76,12 @@ async def entry_of(world, hospital, medicine):
     entries = of_type(
         (await get_from_chart(world, prescriber, item.patient, path)).accepted().json, "MedicationRequest"
     )
-    return require(
-        next(
-            (entry for entry in entries if entry.get("medicationCodeableConcept") == {"text": medicine}), None
-        )
+    entry = next(
+        (entry for entry in entries if entry.get("medicationCodeableConcept") == {"text": medicine}), None
     )
+    if entry is None and is_expected:
+        raise Violation(ONE_STATE, f"a search at {hospital} no longer finds {medicine}")
+    return require(entry)
 
 
 async def let_jobs_run(world):
@@ -100,6 +102,8 @@ async def present_everywhere(world, medicine, *, except_at=""):
             reply = await caller.post("/fhir/MedicationDispense/$dispense", parameters(token=slip.token))
             if reply.status < HTTPStatus.BAD_REQUEST:
                 raise Violation(ONE_STATE, f"{pharmacy} dispensed {medicine}, although {reason}")
+            if reply.status < HTTPStatus.INTERNAL_SERVER_ERROR and "prescription." not in reply.text:
+                raise Violation(ONE_STATE, f"{pharmacy} refused {medicine} for another reason: {reply.text}")
 
 
 @asynccontextmanager
@@ -234,10 +238,18 @@ class Stop(Action, frozen=True):
             if outcome["is_pending"]:
                 slip.refusing_pharmacies = {}  # The patient may later withdraw the access that the pharmacy needs.
         await let_jobs_run(world)
-        if (state := marked_state(await entry_of(world, self.hospital, self.medicine))) != "stopped":
+        entry = await entry_of(world, self.hospital, self.medicine, is_expected=True)
+        if (state := marked_state(entry)) != "stopped":
             raise Violation(
                 ONE_STATE, f"a search at {self.hospital} shows the stopped {self.medicine} as {state}"
             )
+        if offline_issuer and world.model.covers(
+            world.model.consents.values(), slip.item.patient, offline_issuer
+        ):
+            for _ in range(RETRY_ROUNDS):
+                await let_jobs_run(world)
+            slip.refusing_pharmacies = dict.fromkeys(hospitals(world), "its issuer is back online")
+            await present_everywhere(world, self.medicine)
 
 
 class Withdraw(Action, frozen=True):

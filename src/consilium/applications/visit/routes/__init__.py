@@ -177,6 +177,8 @@ async def end(context: Context, request: Request) -> Visit:
     body = codec.decode(bytes.fromhex(request.value.end), contract.End, OPERATION_BODY_BYTES_MAX)
     if body.visit.hex() != request.path["id"]:
         raise RouteError(contract.UNKNOWN("the signed outcome is for another visit"), 422, field="end")
+    if body.missed:
+        await _require_not_suspended(context, request)
     target_states = (
         ("missed",) if body.missed else ("kept",) if request.value.confirm else ("ended", "disputed", "kept")
     )
@@ -200,7 +202,7 @@ async def cancel(context: Context, request: Request) -> Visit:
 
 
 async def _require_not_suspended(context: Context, request: Request) -> None:
-    """Refuse to join a visit whose patient has died, unless reception has confirmed that she is present."""
+    """Refuse to join or miss a visit whose patient has died, unless reception has confirmed that she is present."""
     session, details = context.session, await _load(context, request)
     linked = await workflow.refresh(session, context.database, [details.id])
     (appointment,) = linked or await worklist.from_notes(session, [details])

@@ -188,11 +188,15 @@ async def _silent_result(world: World) -> str:
         for value in _values_in(world, view)
         if view["is_critical"] or world.state(Results)[value].flag == UNKNOWN_FLAG
     }
-    for value, result in _awaited(world).items():
-        if value not in shown_values:
-            caller = world.http(next(iter(working_clinicians(world, result.hospital))))
-            if not (await caller.get("/health")).json.get("undelivered_critical_results"):
-                return f"{result.patient}'s critical {value} from {result.hospital} is in no inbox, and no alarm is on"
+    silent_results = {value: result for value, result in _awaited(world).items() if value not in shown_values}
+    for value, result in silent_results.items():
+        # Each result arrives in a message of its own, and so has an alarm of its own.
+        silent_count = sum(other.hospital == result.hospital for other in silent_results.values())
+        caller = world.http(next(iter(working_clinicians(world, result.hospital))))
+        if (await caller.get("/health")).json.get("undelivered_critical_results", 0) < silent_count:
+            return (
+                f"{result.patient}'s critical {value} from {result.hospital} is in no inbox, and has no alarm"
+            )
     return ""
 
 

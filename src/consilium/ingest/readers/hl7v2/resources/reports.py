@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from consilium.formats.results.comments import announces_critical_result
 from consilium.formats.results.flags import SENDERS_FLAG
-from consilium.formats.results.ranking import rank
+from consilium.formats.results.ranking import IN_COMMENT, rank
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
 from consilium.ingest.readers.hl7v2.resources.categories import SECTIONS
@@ -92,7 +93,12 @@ def report(
     if obr.peek(25).upper() in ("D", "W"):
         obr.report(25, "it may retract the report, but only OBX-11 can retract a result")
     comments = [note["text"] for note in notes_of(order.common, obr, *active_segments)]
-    section = obr.peek(24).upper()
+    section, report_text = obr.peek(24).upper(), "\n".join(text for _, text in lines).strip("\n")
+    conclusion = joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments))
+    conclusion_codes = [_conclusion_code(flag) for flag in interpretations(active_segments)]
+    # The ranking reads no attachment, so the report must say what its text announces.
+    if announces_critical_result(report_text) and not announces_critical_result(conclusion or ""):
+        conclusion_codes.append({"coding": [{"system": SENDERS_FLAG, "code": IN_COMMENT}]})
     return without_empty(
         resourceType="DiagnosticReport",
         identifier=order_numbers(order),
@@ -103,10 +109,10 @@ def report(
         resultsInterpreter=each(_interpreter, obr, 32),
         result=[{"reference": reference} for reference in result_references],
         imagingStudy=study_references(order, obr),
-        conclusion=joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments)),
-        conclusionCode=[_conclusion_code(flag) for flag in interpretations(active_segments)],
+        conclusion=conclusion,
+        conclusionCode=conclusion_codes,
         presentedForm=present(
-            text_attachment("\n".join(text for _, text in lines).strip("\n")),
+            text_attachment(report_text),
             *attachments([obx for obx in active_segments if kind_of(obx) == "ED"]),
         ),
     )
