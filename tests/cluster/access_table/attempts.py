@@ -115,6 +115,14 @@ def page_at(path, body=None):
     return request
 
 
+def retrieving(study_number):
+    async def retrieve(hospital, actor, patient):
+        path = f"/dicomweb/studies/{study_uid(patient.study_seed(study_number))}?PatientID={patient.id}"
+        return accepted(await actor.http.request("GET", path, None))
+
+    return retrieve
+
+
 def sharing(category):
     async def share(hospital, actor, patient):
         grantee, end_ms = hospital.other_institution.identity, actor.session.clock_ms + DAY_MS
@@ -147,12 +155,8 @@ ATTEMPTS |= {
     "Read an HIV diagnosis by its ID": read_by_id("Condition", "hiv"),
     "Read an ordinary letter at the gateway": gateway_read("DocumentReference", "ordinary letter"),
     "Read a letter about HIV at the gateway": gateway_read("DocumentReference", "hiv letter"),
-    "Retrieve an ordinary study by DICOMweb": page_at(
-        f"/dicomweb/studies/{study_uid(0)}?PatientID={{patient}}"
-    ),
-    "Retrieve a study about HIV by DICOMweb": page_at(
-        f"/dicomweb/studies/{study_uid(1)}?PatientID={{patient}}"
-    ),
+    "Retrieve an ordinary study by DICOMweb": retrieving(0),
+    "Retrieve a study about HIV by DICOMweb": retrieving(1),
     "Read general records with one's own key": direct_read(b"Asthma"),
     "Read an HIV diagnosis with one's own key": direct_read(b"HIV infection"),
     "Search the hospital's access log": page_at("/apps/audit/accesses?patient={patient}"),

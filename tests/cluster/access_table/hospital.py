@@ -78,6 +78,10 @@ class Patient:
     def id(self):
         return self.identity.hex()
 
+    def study_seed(self, study_number):
+        """Return the seed of one of her studies. A UID that another patient's study has would wait for review."""
+        return int(self.id[:12], 16) + study_number
+
 
 @dataclass(frozen=True)
 class Actor:
@@ -301,11 +305,12 @@ class Hospital:
         await asyncio.gather(*map(update, self.patients.values()))
 
     async def store_studies(self):
-        """Store an ordinary study with the seed 0 for each patient, and one about HIV with the seed 1."""
+        """Store an ordinary study with the number 0 for each patient, and one about HIV with the number 1."""
         colleague = await self.gateway.person(self.wallets["colleague"])
-        for seed, description in enumerate(("CT chest", "CT chest in HIV infection")):
+        for number, description in enumerate(("CT chest", "CT chest in HIV infection")):
             uploads = (
-                store_study(colleague, patient, seed, description) for patient in self.patients.values()
+                store_study(colleague, patient, patient.study_seed(number), description)
+                for patient in self.patients.values()
             )
             for reply in await asyncio.gather(*uploads):
                 assert reply.status == 200, reply.text

@@ -31,11 +31,25 @@ async def test_connecting_to_a_node_of_another_network_is_refused() -> None:
                 pass
 
 
+SUPPORTING_MODULES = (
+    *(
+        "conditional_consents",
+        "erasure_plan",
+        "family",
+        "plans",
+        "record_links",
+        "stays",
+        "withholding_conditions",
+    ),
+)
+"""Programs reach these only through `consent`, `erasure`, `parts` and `withholding`."""
+
+
 def test_every_operations_module_is_a_documented_sdk_subject() -> None:
     """The one way in has all that applications do, whether the ledger hears of it or not."""
     acts = {
         path.stem for path in (PROJECT / "src" / "consilium" / "client" / "operations").glob("*/*.py")
-    } - {"__init__"}
+    } - {"__init__", *SUPPORTING_MODULES}
     assert acts <= {*sdk.SUBJECTS} <= {*sdk.__all__}
     assert {one.__module__.rpartition(".")[2] for one in sdk.OPERATIONS.values()} <= acts
     assert [name for name in sdk.SUBJECTS if not inspect.getdoc(getattr(sdk, name))] == []
