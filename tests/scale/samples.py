@@ -190,6 +190,7 @@ POSTS: Final = (
     ("doctor", "/staff/patients/_search", {"text": family.CHILD.given}),
     ("doctor", "/staff/patients/_search", {"text": "{number}"}),
     ("doctor", "/staff/charts/{patient}", {"automated": False}),
+    ("doctor", "/staff/codes/_search", {"kind": "problem", "text": "asthma"}),
     ("doctor", "/staff/note-categories", {"text": "She has a cough."}),
     ("doctor", "/staff/desk/visit/appointments", {"patient": ["{patient}"]}),
     ("doctor", "/fhir/Observation/_search", "patient={patient}"),

@@ -169,6 +169,7 @@ ATTEMPTS |= {
     "Open the review queue": page_at("/staff/review"),
     "List one's colleagues": page_at("/staff/people"),
     "Get a suggestion for a note's category": page_at("/staff/note-categories", {"text": "Sore throat"}),
+    "Search the codes for a problem": page_at("/staff/codes/_search", {"kind": "problem", "text": "asthma"}),
     "Read the gateway's capabilities": page_at("/fhir/metadata"),
 }
 

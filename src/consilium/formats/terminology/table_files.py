@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from consilium.formats import csv_reader, recognition, strict
@@ -104,16 +104,29 @@ def _value_set(resource: dict[str, object], name: str, default_name: str) -> Val
         ):
             strict.note(f"The value set {name} has the status {status}.")
         if is_expanded:
-            value_set = ValueSet(name, url, _expansion(member["expansion"]))
+            codes = _expansion(member["expansion"])
+            names = _names((entry["system"], entry) for entry in _entries(member["expansion"]))
+            value_set = ValueSet(name, url, codes, names=names)
         else:
             codes, subtrees = _composition(member["compose"]["include"])
             excluded_codes, excluded_subtrees = _composition(member["compose"]["exclude"])
             if excluded_subtrees:
                 raise _needs_expansion(member["compose"]["exclude"])
-            value_set = ValueSet(name, url, codes, subtrees, excluded_codes)
+            groups = member["compose"]["include"]
+            names = _names((group["system"], concept) for group in groups for concept in group["concept"])
+            value_set = ValueSet(name, url, codes, subtrees, excluded_codes, names)
         if not (value_set.codes or value_set.subtrees):
             raise member.refuse("the value set has no codes")
     return value_set
+
+
+def _names(concepts: Iterable[tuple[Member, Member]]) -> tuple[tuple[str, str, str], ...]:
+    """Return the system, code and display of each selectable concept that has a display."""
+    return tuple(
+        (system.text(), concept["code"].text(), concept["display"].text())
+        for system, concept in concepts
+        if concept["display"].text() and not concept["abstract"].truth()
+    )
 
 
 def _expansion(expansion: Member) -> tuple[Pair, ...]:
@@ -208,6 +221,7 @@ def _csv_table(raw: bytes, name: str, system: str) -> Table:
             strict.skipped(f"column {column}")
     drugs: dict[Code, tuple[int, Drug]] = {}
     members: dict[bool, list[Pair]] = {False: [], True: []}
+    names: list[tuple[str, str, str]] = []
     for line_number, cells in table.rows:
         row = dict.fromkeys(_COLUMNS, "") | {key: cells[index] for key, index in index_by_column.items()}
         try:
@@ -224,11 +238,12 @@ def _csv_table(raw: bytes, name: str, system: str) -> Table:
                 raise ValueError("the form of this system's codes does not give their descendants: list them")
             else:
                 members[has_descendants] += pairs
+                names += [(*pair, row["name"]) for pair in pairs if row["name"]]
         except ValueError as error:
             raise ValueError(f"line {line_number}: {error}") from None
     if is_drug_table:
         return DrugTable(name, tuple(drug for _, drug in drugs.values()))
-    return ValueSet(name, "", tuple(members[False]), tuple(members[True]))
+    return ValueSet(name, "", tuple(members[False]), tuple(members[True]), names=tuple(names))
 
 
 def _codes(row: Mapping[str, str], codes_by_system: Mapping[str, str], system: str) -> list[Pair]:

@@ -65,6 +65,7 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
         codes: The members, without their descendants.
         subtrees: The codes that are members together with their descendants.
         excluded: The codes that are not members, although they are in a subtree.
+        names: The system, code and name of each code that has a name in the file.
     """
 
     name: str
@@ -72,6 +73,7 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
     codes: tuple[tuple[str, str], ...] = ()
     subtrees: tuple[tuple[str, str], ...] = ()
     excluded: tuple[tuple[str, str], ...] = ()
+    names: tuple[tuple[str, str, str], ...] = ()
 
     def contains(self, codes: Iterable[Code]) -> Truth:
         """Return whether one of a concept's codes is a member. The result is unknown if the set uses none of their
@@ -88,6 +90,14 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
         if ancestors.intersection(included_codes):
             return Truth.UNKNOWN
         return Truth.NO if any(code.system in systems for code in codes) else Truth.UNKNOWN
+
+    def name_of(self, code: Code) -> str:
+        """Return the name of a code, or else of its nearest ancestor that has one, or an empty string."""
+        return next(filter(None, map(self._names.get, code.lineage())), "")
+
+    @cached_property
+    def _names(self) -> dict[Code, str]:
+        return {form: name for system, code, name in self.names for form in Code.of(system, code).forms()}
 
     @cached_property
     def _index(self) -> tuple[set[Code], set[Code], set[Code], set[Code], set[str]]:

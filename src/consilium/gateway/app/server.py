@@ -95,7 +95,14 @@ from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.smart.patients import Patients, PatientSearch
 from consilium.gateway.smart.routes.people import PATIENT_SEARCH
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import actions as desks, chart_status, deaths, filing_choices, note_categories
+from consilium.gateway.staff import (
+    actions as desks,
+    chart_status,
+    codes,
+    deaths,
+    filing_choices,
+    note_categories,
+)
 from consilium.gateway.staff.launch_search import search_for_launch
 from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.reasons import AccessReasons
@@ -443,6 +450,7 @@ async def serve(
         if smart
         else (),
         note_categories.routes(smart.at_portal, network_table_of(database.config)) if smart else (),
+        codes.routes(smart.at_portal, stores.bulk.tables) if smart else (),
         patient_search.routes(smart.at_portal) if smart else (),
         RecordMoves(exchange, stores.senders.writes, session).routes(smart.at_portal) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),

@@ -50,12 +50,13 @@ _Key = tuple[int, bytes]
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The parameters of a list. `cursor` is the `next` of the previous page."""
+    """The parameters of a list. `cursor` is the previous page's `next`, and `patient` selects one account."""
 
     state: Literal["open", "done"] = "open"
     owner: Literal["all", "me", "team"] = "all"
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ITEMS_MAX)] = 25
     cursor: Annotated[str, msgspec.Meta(pattern=r"\A([0-9]{1,18}-[0-9a-f]{32})?\Z")] = ""
+    patient: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
 
 
 class Seen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -104,7 +105,7 @@ class InboxRoutes:
         rows, scan_end = await self._scan(requester, query, after)
         keys: list[_Key] = [(row.item.position, row.id) for row in rows]
         views_by_key = dict(zip(keys, await self._views(requester, rows), strict=True))
-        if query.state == "open" and query.owner != "me":
+        if query.state == "open" and query.owner != "me" and not query.patient:
             for view in await self._work(request, requester):
                 key = (position_of_view(view), self._database.lookup("inbox.work", view.id)[: inbox.ID_BYTES])
                 if (after is None or key < after) and (scan_end is None or key > scan_end):
@@ -201,9 +202,12 @@ class InboxRoutes:
 
         for _ in range(0, SCANNED_ITEMS_MAX, query.limit + 1):
             stored = await self._database.query(load, after)
-            items = [item for _, item in stored]
+            selected = [
+                (item_id, item) for item_id, item in stored if query.patient in ("", item.patient.hex())
+            ]
+            items = [item for _, item in selected]
             visible_parts = await self._visibility.parts_of(requester, items, is_count=is_count)
-            loaded_rows = [_Row(*entry, parts) for entry, parts in zip(stored, visible_parts, strict=True)]
+            loaded_rows = [_Row(*entry, parts) for entry, parts in zip(selected, visible_parts, strict=True)]
             rows += [row for row in loaded_rows if row.parts]
             # A colleague may be allowed what the patient has since denied to the item's clinician.
             if hidden_items := [
@@ -216,7 +220,7 @@ class InboxRoutes:
                 await self._database.run(self._share, hidden_items)
             if len(rows) > query.limit or len(stored) <= query.limit:
                 return rows, None
-            after = (items[-1].position, stored[-1][0])
+            after = (stored[-1][1].position, stored[-1][0])
         return rows, after
 
     def _share(self, items: Sequence[Item]) -> None:

@@ -79,6 +79,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "POST /fhir/Consent",
         "PUT /fhir/Group/{id}",
         "PUT /fhir/List/{id}",
+        "/staff/codes/_search",
         "/staff/filing/{patient}",
         "/staff/note-categories",
         "/fhir/PlanDefinition/$apply",

@@ -33,6 +33,7 @@ from consilium.formats.terminology import Tables
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.highlights import highlights_by_record
 from consilium.gateway.charts.ingredients import ingredients_by_entry
 from consilium.gateway.charts.links import provider_link_records, readable_links
 from consilium.gateway.charts.merged import joined, open_other_accounts, other_accounts
@@ -262,7 +263,7 @@ def _contents(
 
     The lists hold the sensitive records, and the documents that the institution could relabel as normal. `large` is
     always empty, and remains for the portals of earlier releases. `link_records` lists the providers' link documents,
-    if there are any.
+    and `highlights` the major problems and the causes of alerts, if there are any.
     """
     if chart_read is None:
         return {"mark": "", "sensitive": [], "releasable": [], "large": [], "ingredients": {}}
@@ -274,7 +275,9 @@ def _contents(
         )
     ]
     link_ids = [record_id.hex() for record_id in provider_link_records(chart_read.chart)]
+    highlights = highlights_by_record(chart_read.chart, tables or Tables())
     return {
+        **({"highlights": highlights} if highlights else {}),
         **({"link_records": link_ids} if link_ids else {}),
         "mark": chart_fingerprint(chart_read.chart),
         "sensitive": sensitive_ids,

@@ -80,7 +80,7 @@ def test_a_value_set_that_cannot_be_read_completely_is_rejected(changes, message
 
 
 def test_every_meaningful_field_of_a_value_set_is_read():
-    assert ignored_fields(VALUE_SET, read) == {"publisher", "compose.include.concept.display"}
+    assert ignored_fields(VALUE_SET, read) == {"publisher"}
 
 
 def test_a_drug_table_is_read():
