@@ -126,14 +126,19 @@ class Institution:
         """
         hospital_name = await self._prepare_registration()
         admissions = (
-            self._admit(patients.person_of(number), *patients.chart_of(number, hospital_name, chart_size))
+            self.register(patients.person_of(number), *patients.chart_of(number, hospital_name, chart_size))
             for number in patient_numbers
         )
         return list(await asyncio.gather(*admissions))
 
     async def admit_child(self) -> DemoPatient:
         """Register the demo's child patient, whose mother is his guardian."""
-        return await self._admit(family.CHILD, *family.child_chart(await self._prepare_registration()))
+        return await self.register(family.CHILD, *family.child_chart(await self._prepare_registration()))
+
+    async def send(self, bundle: dict[str, Any]) -> None:
+        """Send a transaction to the gateway, as the hospital's own system would."""
+        await self._prepare_registration()
+        await self.client(REGISTRAR).request("POST", "/fhir", bundle, "application/fhir+json", reason="Feed")
 
     async def _prepare_registration(self) -> str:
         """Start the gateway with a registrar, and return the hospital's name."""
@@ -145,9 +150,10 @@ class Institution:
         await wait_until_visible(self.session.rpc)
         return (await asyncio.to_thread(self.node.card)).name
 
-    async def _admit(
+    async def register(
         self, person: patients.Person, chart: dict[str, Any], identifier: dict[str, str]
     ) -> DemoPatient:
+        """Register a patient whose chart begins with her Patient resource. The hospital must have its registrar."""
         registrar = self.client(REGISTRAR)
         response = await registrar.request("POST", "/fhir", chart, "application/fhir+json")
         account = response["entry"][0]["response"]["location"].partition("Patient/")[2].partition("/")[0]

@@ -23,6 +23,7 @@ from consilium.cli.demo.roles import (
     patients,
     specialist,
     uploads,
+    ward,
 )
 from consilium.cli.demo.roles.application_view import ApplicationView
 from consilium.cli.demo.roles.institutions import Institution
@@ -41,6 +42,7 @@ BUILT_IN: Final[Mapping[str, ModuleType]] = {
     "plans": care_plan,
     "referrals": specialist,
     "uploads": uploads,
+    "ward": ward,
 }
 
 PATIENT: Final = DemoRole(
@@ -93,8 +95,8 @@ def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
     """Import the `demo_data` modules of all applications, or of those named in `only`. This call blocks.
 
     Built-in modules count as applications: `audit` for the operator console and the audit workspace, `plans` for the
-    patient's care plan, `referrals` for the doctor to whom she is referred, `imaging` for her scan, and `uploads` for
-    her own records.
+    patient's care plan, `referrals` for the doctor to whom she is referred, `imaging` for her scan, `uploads` for
+    her own records, and `ward` for an old patient's long record and a full inbox.
     """
     built_in = {name: module for name, module in BUILT_IN.items() if only is None or name in only}
     applications = {
