@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 
 from playwright.async_api import Locator, expect
 
-from tests.portal.chart_header import check_header
+from tests.portal.chart_banner import check_banner
+from tests.portal.charts import choose_in_more, open_section
 from tests.portal.demo import wait_for_login
 from tests.portal.visitor import Visitor
 
@@ -79,9 +80,11 @@ class AdmissionPath:
         await expect(result).to_contain_text("St. Anna")
         await result.locator(".headline a").click()
         await self._page.locator("#tab-results").wait_for()
-        await self._page.get_by_role("navigation").get_by_role("link", name="Today").first.click()
+        await self._visitor.choose_in_menu("Today")
         await result.get_by_role("button", name="Acknowledge").click()
-        await expect(self._page.locator("cs-work-inbox header")).not_to_contain_text("critical")
+        await expect(self._page.locator("cs-work-inbox header")).to_contain_text(
+            "2 critical"
+        )  # Other patients'.
 
     async def _refer(self) -> None:
         page = self._page
@@ -91,8 +94,8 @@ class AdmissionPath:
             await expect(page.locator("#tab-results")).to_have_text(
                 "Befunde" if language == "de" else "Results"
             )
-            await check_header(self._visitor, f"demo-chart-admitted-{language}", "mmol/L", "St. Anna, s")
-        await self._click("Refer")
+            await check_banner(self._visitor, f"demo-chart-admitted-{language}", "St. Anna, s")
+        await choose_in_more(page, "Refer")
         await page.get_by_label("Recipient", exact=True).select_option(label="St. Anna")
         await page.get_by_label("What is the referral for?").fill("Kidney clinic")
         await page.get_by_label("Letter to the recipient").fill("Please follow up her kidney injury.")
@@ -131,7 +134,8 @@ class AdmissionPath:
         records = self._page.locator("[data-section=fromInbox]")
         await records.get_by_text("Reply to the referral").first.click()
         await records.get_by_text(REPLY).wait_for()
-        await self._click("List them")
-        new_records = self._page.locator("[data-section=newRecords]")
-        await expect(new_records).to_contain_text("Progress of a referral or order")
-        assert "fulfill" not in await new_records.inner_text()
+        await expect(self._page.locator("[data-section=news]")).to_contain_text("New since you last looked")
+        await open_section(self._page, "timeline")
+        new_records = self._page.locator("cs-entry:has(.badge.new)")
+        await expect(new_records.filter(has_text="Progress of a referral or order").first).to_be_visible()
+        assert "fulfill" not in "".join(await new_records.all_inner_texts())

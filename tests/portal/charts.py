@@ -101,9 +101,30 @@ async def write_record(
     await records.import_records(cluster.session(node, author), cluster.patient.identity, [payload])
 
 
+async def open_section(page: Page, tab: str) -> None:
+    """Open a section of a chart, such as "medications". On a phone, a clinician first opens the drawer."""
+    button = page.locator(f"#tab-{tab}")
+    await button.wait_for(state="attached")
+    if not await button.is_visible():
+        await page.locator(".open-sections").click()
+    await button.click()
+
+
+async def choose_in_more(page: Page, action: str) -> None:
+    """Choose one of the actions that the banner keeps in its menu."""
+    await page.locator(".chart-actions summary").click()
+    await page.locator(".chart-actions").get_by_role("button", name=action).click()
+
+
+async def request_general_records(page: Page) -> None:
+    """Ask the patient for the records of a chart that has no consent."""
+    await page.get_by_role("button", name="Request records").click()
+    await page.get_by_role("button", name="Request the general records").click()
+
+
 async def open_document(page: Page, title: str) -> Locator:
     """Expand a document in the Documents tab, and return its line."""
-    await page.locator("#tab-documents").click()
+    await open_section(page, "documents")
     line = page.locator("[data-section=documents] cs-entry", has=page.locator("summary", has_text=title))
     await line.locator("summary").first.get_by_text(title).click()
     return line

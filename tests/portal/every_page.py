@@ -154,7 +154,7 @@ class PageSurvey:
             await page.set_viewport_size({"width": NARROWEST, "height": 900})
             if not await visitor.fits_window():
                 faults.append(f"the page is wider than {NARROWEST} pixels")
-        elif is_staff:
+        elif is_staff and not await page.locator("cs-workspace").count():  # A chart has its own navigation.
             self.staff_layouts.add(await page.evaluate(MEASURE_LAYOUT))
         return faults
 

@@ -119,8 +119,9 @@ class GuidedPath:
         ):  # one from each hospital
             await self._browser.find(in_main(record))
         await self._browser.click("//*[@id='tab-results']")
-        await self._browser.click("//*[@data-section='tests']//*[text()[contains(., 'A1c')]]")
-        await self._browser.find("//*[@data-section='tests'][contains(., '8.9')][contains(., '6.8')]//canvas")
+        await self._browser.click("//select[@aria-label='Period']/option[@value='all']")
+        await self._browser.find("//tr[th[contains(., 'A1c')]][contains(., '8.9')][contains(., '6.8')]")
+        await self._browser.find("//cs-results-page//canvas")
 
     async def _prescribe(self) -> None:
         browser = self._browser

@@ -57,7 +57,7 @@ def _inputs(records: list[Any]) -> str:
 
 
 class MountedChart(Visitor):
-    """A page with one `<cs-chart-view>`. Its records have the IDs r0, r1 and so on."""
+    """A page with one chart. Its records have the IDs r0, r1 and so on."""
 
     async def show(
         self, records: list[Any], reader: str = "clinician", tab: str = "summary", language: str = "en"

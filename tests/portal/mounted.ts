@@ -4,10 +4,14 @@ import type { Session } from "../../web/client/session.js";
 import { parseFhir } from "../../web/clinical/index.ts";
 import { savedPage } from "../../web/portal/chart/saved-page.ts";
 import "../../web/portal/chart/view.ts";
-import { setLanguage } from "../../web/portal/parts/language.js";
+import "../../web/portal/chart/workspace/workspace.ts";
+import { addTexts, setLanguage } from "../../web/portal/parts/language.js";
 import { ClinicianSource } from "../../web/portal/records/clinician-source.ts";
 import { ChartSource, type Reader, type SourceRecord } from "../../web/portal/records/source.ts";
 import type { Shift } from "../../web/portal/shift/shift.js";
+import { texts } from "../../web/portal/work/index.js";
+
+addTexts(texts);
 
 interface Input {
   json: string;
@@ -55,7 +59,7 @@ async function mount(inputs: Input[], reader: Reader, tab: string, language: str
     : new FixedWalletSource(reader, session, "patient", "TREAT");
   source.scope = { general: "all", sensitive: "all" };
   await add(inputs);
-  const view = Object.assign(document.createElement("cs-chart-view"), { source, tab, hasTabs: reader !== "patient" || tab !== "summary" });
+  const view = Object.assign(document.createElement(reader === "clinician" ? "cs-workspace" : "cs-chart-view"), { source, tab, hasTabs: reader !== "patient" || tab !== "summary" });
   document.querySelector(".page")?.replaceChildren(view);
   await rendered();
 }

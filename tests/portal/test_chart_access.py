@@ -27,7 +27,16 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.runtime.retry import Retry
 from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.charts import allergy, document, import_chart, medication, open_document, write_record
+from tests.portal.charts import (
+    allergy,
+    choose_in_more,
+    document,
+    import_chart,
+    medication,
+    open_document,
+    open_section,
+    write_record,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
@@ -41,6 +50,11 @@ LETTER = document("Discharge letter", "text/plain", b"Broken wrist. Cast for fou
 
 def section(page: Page, name: str) -> Locator:
     return page.locator(f"[data-section='{name}']")
+
+
+def allergies(page: Page) -> Locator:
+    """Return the summary's card, or the part of the banner in which a clinician sees the allergies."""
+    return section(page, "allergies.current").or_(page.locator(".alerts [data-section=allergies]"))
 
 
 async def requests(cluster: Any, reader: Wallet) -> list[bool]:
@@ -101,11 +115,13 @@ async def test_a_clinician_requests_restricted_documents_until_the_patient_revok
     dialog = patient.page.get_by_role("dialog")
     async with endpoint_with(cluster, CLINIC, lee):
         await open_chart(visitor, cluster)
-        await section(page, "immunizations.current").get_by_text("No entries are shown.").wait_for()
+        await open_section(page, "documents")
         await section(page, "documents").get_by_text("No entries are shown.").wait_for()
+        await open_section(page, "summary")
         await (
             section(page, "problems.current").get_by_text("No entries are shown.").wait_for()
         )  # There are none.
+        await page.get_by_role("button", name="Sources and access").click()
         await page.locator(".chart-limits").get_by_text("are withheld").wait_for()
         assert await page.get_by_text("are withheld").count() == 1
         assert set(await requests(cluster, lee)) == {True}
@@ -142,7 +158,7 @@ async def test_a_clinician_requests_restricted_documents_until_the_patient_revok
             await patient.page.locator("details[open] li[data-consent]:focus").wait_for()
             await page.get_by_text(ended).wait_for()
             await page.get_by_text("Discharge letter").wait_for(state="detached")
-        await section(page, "allergies.current").get_by_text("Your access has ended").wait_for()
+        await allergies(page).get_by_text("Your access has ended").wait_for()
         await page.get_by_text("Amoxicillin").first.wait_for()
         assert await page.get_by_text("Penicillin").or_(page.get_by_text("None recorded")).count() == 0
         await visitor.look("chart-ended")
@@ -170,14 +186,14 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals,
         await open_chart(visitor, cluster)
         pages = [one.page for one in (visitor, patient, guardian, guest)]
         for page in pages:
-            await section(page, "allergies.current").get_by_text("Penicillin").wait_for()
+            await allergies(page).get_by_text("Penicillin").wait_for()
 
         new_workers: list[Worker] = []
         patient.page.on("worker", new_workers.append)
         await write_record(cluster, HOSPITAL, allergy("Latex"))
         begun = time.monotonic()
         for page in reversed(pages):
-            await section(page, "allergies.current").get_by_text("Latex").wait_for()
+            await allergies(page).get_by_text("Latex").wait_for()
         print(f"four open charts show a new record after {time.monotonic() - begun:.1f} s")
         assert new_workers == []  # An update reuses the worker that loaded the chart.
         # One request opens the chart, and one reads the record. Each may be retried.
@@ -186,7 +202,10 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals,
             assert 2 <= len(await requests(cluster, reader)) <= most
         for name in ("Warfarin", "Digoxin"):
             await write_record(cluster, CLINIC, medication(name), author=stranger.wallet)
-        for page in pages:
+        for name in ("Warfarin", "Digoxin"):
+            line = section(visitor.page, "medications.current").locator("li", has_text=name)
+            await line.get_by_role("img", name="Sent without a recorded treatment").wait_for()
+        for page in pages[1:]:
             unconfirmed = section(page, "medications.current").locator(".unconfirmed")
             for name in ("Warfarin", "Digoxin"):
                 await (
@@ -254,6 +273,7 @@ async def test_an_author_releases_a_note_for_the_guardian(one_node, visitor) -> 
             ("Discharge letter", "2 documents", "Broken wrist."),
             ("Referral", "One document", "X-ray"),
         ):
+            await open_section(page, "documents")
             await page.get_by_text(f"{waiting} of your institution").wait_for()
             await (await open_document(page, title)).get_by_role("button", name="Release as general").click()
             await (await open_document(guardian.page, title)).get_by_text(text).wait_for()
@@ -314,11 +334,11 @@ async def order_a_test_and_add_entries(visitor: Visitor) -> None:
     await page.get_by_text("The order is in the chart").wait_for()
     await page.locator("#tab-summary").click()
     for choices, typed, card, shown in (
-        (["Allergy or intolerance", "High"], {"Substance": "Latex"}, "allergies.current", "Latex"),
+        (["Allergy or intolerance", "High"], {"Substance": "Latex"}, "allergies", "Latex"),
         (["Problem or diagnosis"], {"Name of the problem": "Asthma"}, "problems.current", "Asthma"),
-        (["Vital signs", "Blood pressure"], {"systolic": "128", "diastolic": "82"}, "vitals", "128/82"),
+        (["Vital signs"], {"Systolic": "128", "Diastolic": "82", "Pulse": "71"}, "vitals", "128/82"),
     ):
-        await page.get_by_role("button", name="Add vitals, allergy or problem").click()
+        await choose_in_more(page, "Add vitals, allergy or problem")
         for choice in choices:
             await page.get_by_role("radio", name=choice).check()
         for label, text in typed.items():
@@ -326,7 +346,9 @@ async def order_a_test_and_add_entries(visitor: Visitor) -> None:
         await page.get_by_role("button", name="Add to the chart").click()
         await page.get_by_text("The entry is in the chart.").wait_for()
         await section(page, card).get_by_text(shown).first.wait_for()
+    await section(page, "vitals").get_by_text("71", exact=True).wait_for()
     await page.locator("#tab-results").click()
+    await page.get_by_role("button", name="Imaging and reports").click()
     await section(page, "orders").get_by_text("HbA1c").click()
     await section(page, "orders").get_by_text("Thirst").first.wait_for()
     await page.get_by_role("link", name="Correct or withdraw").click()
@@ -381,7 +403,7 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
         await cluster.kill(HOSPITAL)
         await visitor.turn_to(f"chart/{cluster.patient.identity.hex()}")
         await page.get_by_text("Amoxicillin").first.wait_for()
-        await section(page, "allergies.current").get_by_text("Could not be loaded.").wait_for()
+        await allergies(page).get_by_text("None in the records that loaded.").wait_for()
         assert await page.get_by_text("None recorded").count() == 0
         await visitor.look("chart-incomplete")
         await cluster.restart(HOSPITAL)
@@ -393,7 +415,7 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
             await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
             await asyncio.sleep(RETRY_PAUSE_S)
             await retry.or_(loaded).first.wait_for()
-        await page.locator(".chart-limits").get_by_text("sensitive categories are withheld").wait_for()
+        await page.get_by_text("You see general records only.").wait_for()
 
 
 async def test_a_chart_says_that_a_lost_record_is_missing(two_nodes, visitor, monkeypatch) -> None:

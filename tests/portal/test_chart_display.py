@@ -191,8 +191,8 @@ UNCONFIRMED = [
 
 
 async def views(mounted, records, language="en"):
-    """Show the summary to each kind of reader, and then as a saved page."""
-    for reader in ("clinician", "link", "patient"):
+    """Show the summary to a guest and to the patient, and then as a saved page. `test_workspace.py` has the staff's."""
+    for reader in ("link", "patient"):
         await mounted.show(records, reader, language=language)
         yield reader
     await mounted.show_saved_page()
@@ -215,11 +215,11 @@ async def test_an_entry_opens_to_details_and_shows_its_source_if_they_are_incomp
             order("Insulin", step(1, **DAILY) | unknown),
         ]
     )
-    await chart.page.get_by_text("Ramipril").click()
+    await chart.page.get_by_text("Ramipril", exact=True).click()
     await chart.page.get_by_text("Check the cough").wait_for()
     await expect(chart.page.locator("pre")).to_have_count(0)
-    await expect(chart.page.locator("[data-record=r1] .badge").first).to_be_visible()
-    await chart.page.get_by_text("Insulin").click()
+    await expect(chart.page.locator("[data-record=r1] .badge.warning").first).to_be_visible()
+    await chart.page.get_by_text("Insulin", exact=True).click()
     await expect(chart.page.locator("pre")).to_contain_text("https://example.org/skip")
     await chart.show_saved_page()
     await expect(chart.page.locator("pre")).to_contain_text("https://example.org/skip")
@@ -279,7 +279,7 @@ async def test_allergies_show_the_worst_reaction_and_contradictions(chart):
 
 async def test_results_show_values_times_ranges_and_flags(chart):
     page = chart.page
-    await chart.show([*RESULTS, *UNCONFIRMED])
+    await chart.show([*RESULTS, *UNCONFIRMED], "link")
     await expect(chart.section("results.latest").locator("tbody tr").first).to_contain_text(
         re.compile("Potassium.*6.9 mmol/L.*critical", re.I | re.S)
     )
@@ -327,7 +327,7 @@ async def test_a_boolean_result_is_yes_or_no(chart):
 
 
 async def test_the_summary_shows_flags_implants_relatives_and_appointments(chart):
-    await chart.show([PATIENT, *WARNINGS])
+    await chart.show([PATIENT, *WARNINGS], "link")
     await expect(chart.page.locator(".person")).to_contain_text(
         re.compile(r"Rita Example\s+74 years\s*female.*1 March 1952\s+MRN A-1001", re.S | re.I)
     )
@@ -437,11 +437,11 @@ async def test_tabs_and_search_work_by_keyboard_and_survive_new_records(chart):
         "content": [{"attachment": attachment}],
     }
     await chart.show(
-        [PATIENT, letter, *ALLERGIES, *RESULTS, *WARNINGS, *UNCONFIRMED, *(row[0] for row in DOSES)]
+        [PATIENT, letter, *ALLERGIES, *RESULTS, *WARNINGS, *UNCONFIRMED, *(row[0] for row in DOSES)], "link"
     )
     await chart.look("chart-summary")
     await page.get_by_role("tab", name="Summary").press("ArrowRight")
-    await expect(page.get_by_role("tab", name="Medications", selected=True)).to_be_focused()
+    await expect(page.get_by_role("tab", name="Medicines", selected=True)).to_be_focused()
     await page.keyboard.press("End")
     await page.get_by_text("Discharge letter").click()
     await page.get_by_text("Dear colleague").wait_for()
@@ -470,11 +470,12 @@ async def test_every_resource_type_renders_in_every_tab(chart):
     ]
     # These values have no range to plot.
     records += [result("1-1", "Constant", MORNING, 0, "g")] * 2
-    await chart.show(records)
-    for tab in await chart.page.get_by_role("tab").all():
-        await tab.click()
-        await chart.expand("button.more, button.expand[aria-expanded=false]")
-        await chart.expand("cs-paged-entries > ul > li > * > details:not([open]) > summary")
+    for reader in ("clinician", "link"):
+        await chart.show(records, reader)
+        for tab in await chart.page.get_by_role("tab").all():
+            await tab.click()
+            await chart.expand("button.more, button.expand[aria-expanded=false]")
+            await chart.expand("cs-paged-entries > ul > li > * > details:not([open]) > summary")
     await chart.show_saved_page()
     await expect(chart.section("timeline").locator("li")).to_have_count(len(records))
 
@@ -502,9 +503,10 @@ async def test_the_banner_shows_the_readers_number_and_names_other_institutions(
 
     await chart.show([registration("oak", "772041"), registration("clinic", "4100201")])
     await chart.add([registration("riverside", "990")])
-    await expect(chart.page.locator(".person")).to_contain_text("MRN 4100201 (")
-    await expect(chart.page.locator(".identifiers li")).to_have_text(
-        ["MRN 772041 (Oak Clinic)", "MRN 990 (Riverside)"]
+    await expect(chart.page.locator(".identity")).to_contain_text("no. 4100201")
+    await chart.page.get_by_role("button", name="Details and contacts").click()
+    await expect(chart.page.locator(".identifiers dd")).to_contain_text(
+        ["MRN 4100201 (", "MRN 772041 (Oak Clinic)", "MRN 990 (Riverside)"]
     )
 
 
@@ -514,7 +516,7 @@ async def test_the_banner_says_if_allergies_may_be_missing(chart) -> None:
     await chart.show([])
     await chart.page.evaluate("(fields) => change(fields)", general)
     await expect(banner).to_contain_text("None in the general records.")
-    await expect(chart.section("allergies.current")).to_contain_text("No entries are shown.")
+    await expect(chart.section("problems.current")).to_contain_text("No entries are shown.")
     await expect(chart.page.locator(".chart-limits")).to_contain_text("are withheld")
     await expect(chart.page.get_by_text("are withheld")).to_have_count(1)
 

@@ -15,6 +15,7 @@ from consilium.client.wallet import Wallet
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from tests.cluster.desk import Desk
 from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.charts import request_general_records
 from tests.portal.links_page_fixtures import findings
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
@@ -78,7 +79,7 @@ async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
         await page.get_by_role("heading", name="Ada Lovelace").wait_for()
         await visitor.loaded()
         assert await page.title() == "A L · Consilium"
-        await page.get_by_text("You may read the general records.").wait_for()
+        await page.get_by_text("You see general records only.").wait_for()
         await visitor.look("chart")
 
         await page.evaluate("location.hash = '#/chart/b3e8d121-f742-438c-92e3-02135e4543d5'")
@@ -86,9 +87,9 @@ async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
 
         await visitor.turn_to("patients")
         await page.get_by_role("link", name="Ben Olsen").click()
-        await page.get_by_text("You have no consent to read this chart.").wait_for()
-        await page.locator("[data-section='allergies.current']").get_by_text("Withheld").wait_for()
-        await page.get_by_role("button", name="Request the general records").click()
+        await page.get_by_text("You have no consent to read this chart").wait_for()
+        await page.locator(".alerts").get_by_text("Withheld").wait_for()
+        await request_general_records(page)
         link = await page.locator(".request-link a").get_attribute("href")
         assert link is not None
         await visitor.look("chart-asked")

@@ -44,6 +44,14 @@ READ_LINES = """(selector) => [...document.querySelectorAll(selector)].map((line
     text: line.textContent,
   };
 })"""
+READ_CELLS = """() => [...document.querySelectorAll(".flowsheet td[data-record]")].map((cell) => {
+  const [amount, unit] = [cell.querySelector(".value"), cell.parentElement.querySelector("th .meta")]
+    .map((part) => part.textContent);
+  const converted = cell.querySelector("[title^='Converted from ']")?.title.replace("Converted from ", "");
+  const isNumber = /^((less|more) than |at (least|most) )?-?[\\d./]+$/.test(amount);
+  const value = converted ?? (isNumber ? `${amount} ${unit}`.trim() : amount);
+  return { id: cell.dataset.record, value, text: cell.textContent };
+})"""
 TIMELINE = "cs-paged-entries > ul > li"
 
 
@@ -200,9 +208,15 @@ async def check_chart(mounted, text, checked):
     current = await page.evaluate(READ_LINES, ".current li")
     check_all(current, resources, lambda resource, line: check_dosage(resource, line, checked))
 
-    await mounted.show(records, tab="results")
+    await mounted.show(records, "link", "results")
     await mounted.expand("table.results:not(.values) > tbody > tr > th > [aria-expanded=false]")
     check_all(await page.evaluate(READ_LINES, "table.results tr[data-record]"), resources, check_result)
+
+    await mounted.show(records, tab="results")
+    for part in (1, 2):
+        await mounted.page.locator(f".segments button:nth-child({part})").dispatch_event("click")
+        await mounted.expand("[data-section=tests] footer button")
+        check_all(await page.evaluate(READ_CELLS), resources, check_result)
 
     await mounted.show(records, "patient", "timeline")
     await mounted.expand("button.more")
@@ -247,21 +261,21 @@ async def test_displayed_charts_match_their_real_fhir_exports(chart, test_data, 
 async def check_first_screen(mounted, text):
     page = mounted.page
     resources, records = load(text)
-    for reader in ("clinician", "patient"):
+    for reader in ("link", "patient"):
         await mounted.show(records, reader)
         for name in ("allergies.current", "medications.current"):
             await expect(mounted.section(name)).to_be_in_viewport(ratio=1)
 
     # On a phone, the banner has the allergies, and the medications begin below it.
     await page.set_viewport_size({"width": 390, "height": 844})
-    for reader in ("clinician", "patient"):
+    for reader in ("link", "patient"):
         await mounted.show(records, reader)
         await expect(page.locator(".alerts")).to_be_in_viewport(ratio=1)
         await expect(mounted.section("medications.current").locator("li, p").first).to_be_in_viewport(ratio=1)
     await page.set_viewport_size({"width": 1440, "height": 900})
 
     # A click on the tab and a click on a test show every value. A third click opens its details.
-    await mounted.show(records)
+    await mounted.show(records, "link")
     await mounted.open_tab("Results")
     await mounted.expand("table.results:not(.values) > tbody > tr > th > [aria-expanded=false]")
     shown = await page.locator("[data-record]").evaluate_all(

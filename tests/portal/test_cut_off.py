@@ -16,6 +16,7 @@ from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.gateway.smart.provider import LOGOUT
 from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.charts import request_general_records
 from tests.portal.visitor import Visitor
 from tests.portal.ward_fixtures import DAY_MS, chart, sign
 from tests.unit.gateway.smart.hospital import RSA, Provider, serving, signed
@@ -111,7 +112,7 @@ async def test_a_draft_survives_when_the_hospital_ends_the_login_session(
                 await window.go(cluster, 1)
                 await enter(window)
             await other.turn_to(f"chart/{who}")
-            await other.page.get_by_role("button", name="Request the general records").click()
+            await request_general_records(other.page)
             await other.page.get_by_text("The request has been sent to the patient.").wait_for()
             await visitor.turn_to(f"note/{who}")
             await page.get_by_role("textbox").fill("Slept well.")
@@ -189,7 +190,7 @@ async def test_two_windows_keep_two_patients_data_separate(two_nodes: Any, visit
         # Whoever reads a hundred charts in a shift has the one in memory that is on the screen, and nobody asks about
         # the others any more. News may come twice at a time.
         twice = "({ source }) => Promise.all([source.refresh(), source.refresh()])"
-        await first.locator("cs-chart-view").evaluate(twice)
+        await first.locator("cs-workspace").evaluate(twice)
         await first.evaluate("() => { globalThis.left = new WeakRef(document.querySelector('cs-chart')); }")
         await windows[0].turn_to("patients")
         async with asyncio.timeout(GONE_S):

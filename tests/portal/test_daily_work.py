@@ -10,7 +10,7 @@ from consilium import sdk
 from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.portal.chart_header import check_header
+from tests.portal.chart_banner import check_banner
 from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400)]
@@ -63,8 +63,8 @@ def admission_with_critical_result(patient):
 async def register_as_family_doctor(demo, visitor, patient):
     page = visitor.page
     await demo.log_in(visitor, "doctor", f"chart/{patient}")
-    await check_header(visitor, "header-before-admission", "latex")
-    await expect(page.locator(".badge.new")).to_have_count(0)
+    await check_banner(visitor, "header-before-admission", "latex")
+    await expect(page.get_by_text("New since you last looked")).to_have_count(0)
     await page.get_by_role("button", name="Who follows").click()
     await page.get_by_role("button", name="as the family doctor").click()
     await page.get_by_text("You are registered as the family doctor.").wait_for()
@@ -99,12 +99,10 @@ async def work_through_inbox(demo, visitor):
     await expect(page.locator("[data-section=fromInbox]")).to_contain_text("6.9 mmol/L")
     await expect(page.locator(".alerts")).to_contain_text("In hospital")
     await expect(page.locator(".alerts")).to_contain_text("St. Anna, since")
-    await expect(page.locator(".new-records")).to_contain_text("records are new since your last visit")
-    await expect(page.locator("[data-section='results.latest'] tr:has(.badge.new)").first).to_contain_text(
-        "6.9"
-    )
+    await expect(page.locator("[data-section=news]")).to_contain_text("New since you last looked")
+    await expect(page.locator("[data-section=news] li").first).to_contain_text("6.9 mmol/L")
     await expect(page.locator("[data-section='results.latest']")).to_contain_text("Panel test 8")
-    await check_header(visitor, "header-after-admission", "latex", "6.9 mmol/L", "St. Anna, since")
+    await check_banner(visitor, "header-after-admission", "latex", "St. Anna, since")
     await visitor.look("chart-admitted")
 
     await visitor.choose_in_menu("Today")

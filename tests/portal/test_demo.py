@@ -27,7 +27,7 @@ from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import open_cluster
 from tests.portal.admission_path import AdmissionPath
 from tests.portal.at_work import endpoint_with
-from tests.portal.chart_header import check_header
+from tests.portal.chart_banner import check_banner
 from tests.portal.demo import reopen, wait_for_login
 from tests.portal.every_page import ALL_VIEWS, TWO_VIEWS, PageSurvey, View, check_phone_menu
 from tests.portal.firefox import firefox, needs_firefox
@@ -181,7 +181,7 @@ async def check_chart_is_refused(tab: Visitor, chart_link: str) -> None:
     """Check that staff whose role allows no chart are told why, and leave the page."""
     assert tab.complaints == []
     await tab.page.evaluate("(link) => { location.hash = link; }", chart_link)
-    await expect(tab.page.locator("cs-chart-status")).to_contain_text("Your role does not allow this")
+    await expect(tab.page.locator(".answers")).to_contain_text("Your role does not allow this")
     await tab.page.goto("about:blank")
     assert all("status of 403" in complaint for complaint in tab.complaints)
     tab.complaints.clear()
@@ -206,14 +206,14 @@ async def clinical_paths(tab: Visitor) -> dict[str, str]:
     return paths | {"overdue": overdue_link.removeprefix("#/")}
 
 
-async def test_the_header_of_adas_chart_takes_a_third_of_the_screen_even_without_consent(
+async def test_the_banner_of_adas_chart_stays_visible_even_without_consent(
     visitor: Visitor, address: str, tmp_path: Path
 ) -> None:
     await open_roles_page(visitor, address)
     tab = await log_in_as(visitor, "doctor", tmp_path)
     await tab.take_picture("demo-today")
     await tab.page.locator(".people").get_by_role("link", name="Ada Lindqvist").click()
-    await check_header(tab, "demo-chart-without-consent", "Withheld")
+    await check_banner(tab, "demo-chart-without-consent", "Withheld")
     await tab.page.close()
 
 
@@ -249,7 +249,9 @@ async def survey_every_role(visitor: Visitor, address: str, views: Sequence[View
         person = await link.inner_text()
         await tab.page.goto(await link.get_attribute("href"))
         await tab.loaded()
-        await expect(tab.page.locator(".who > span")).to_have_text(person.removeprefix("Log in as "))
+        await expect(tab.page.locator(".who > span, .top .user")).to_contain_text(
+            person.removeprefix("Log in as ")
+        )
         await expect(tab.page.locator(".page[data-shown]")).to_have_attribute("data-shown", first_page)
         await tab.page.locator(f"main {content}").first.wait_for()
         assert await tab.page.locator(".refusal").all_inner_texts() == [], role
@@ -314,7 +316,7 @@ async def test_the_guided_path_passes_in_chromium(
     async with guided_path(Chromium(visitor.page), "Amlodipine 5 mg", folder) as path:
         await path.follow(address, tmp_path)
         await path.open("read", "Dr. Lee")
-        await check_header(visitor, "demo-chart-with-consent", "penicillin")
+        await check_banner(visitor, "demo-chart-with-consent", "penicillin")
         await adjust_care_plan(visitor)
         await path.open("log", "Ada Lindqvist")
         await check_care_plan(visitor)

@@ -34,7 +34,7 @@ async def read_chart(browser: Firefox, address: str) -> None:
     await browser.click("//*[@id='tab-allergies']")
     await browser.find("//*[@data-section='allergies.current'][contains(., 'Penicillin')]")
     await browser.click("//*[@id='tab-results']")
-    await browser.click("//*[@data-section='tests']//*[text()[contains(., 'Potassium')]]")
+    await browser.click("//*[@data-section='tests']//tr[contains(., 'Potassium')]//button")
     await browser.find("//*[@data-section='tests']//*[@aria-expanded='true' or @open]")
     await browser.find("//*[@data-section='tests'][contains(., '6.9 mmol/L')]")
     await browser.click("//*[@id='tab-documents']")

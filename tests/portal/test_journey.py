@@ -21,6 +21,7 @@ from consilium.appkit import DemoRole, DemoSite
 from consilium.cli.demo.roles.seeding import PATIENT
 from consilium.runtime.net.listener import LOOPBACK
 from tests.portal.action_log import actions_on, at_most, start_recording
+from tests.portal.charts import open_section, request_general_records
 from tests.portal.demo import Demo
 from tests.portal.http_journey import ALERT, NOTE, HttpJourney, check_chart
 from tests.portal.journey_network import (
@@ -142,14 +143,19 @@ class BrowserJourney:
 
     async def open_chart_with_consent(self, chart: Page, reader: str) -> None:
         await follow(chart, "Maria Alvarez")
-        await expect(chart.get_by_role("region", name="Patient details")).to_contain_text("Maria Alvarez")
-        await press(chart, "Request the general records")
+        await (
+            chart.get_by_role("region", name="Patient details")
+            .get_by_role("heading", name="Maria Alvarez")
+            .wait_for()
+        )
+        await request_general_records(chart)
         await see(chart, "The request has been sent to the patient.")
         portal = await self.patient_opens("Home")
         tasks = portal.locator("cs-overview").get_by_role("listitem").filter(has_text=reader)
         await tasks.get_by_role("link", name="Request for access").first.click()
         await press(portal.get_by_role("dialog"), "Let them read")
-        await see(chart, "You may read the general records.")
+        await see(chart, "You see general records only.")
+        await open_section(chart, "medications")
 
     async def hold_visit(self) -> None:
         chart = await self.log_in(FAMILY_DOCTOR)
@@ -217,7 +223,7 @@ class BrowserJourney:
         chart = self.pages[FAMILY_DOCTOR.name]
         await chart.get_by_role("tab", name="Timeline").click()
         await expect(chart.get_by_role("tabpanel")).to_contain_text("Northgate")
-        await chart.get_by_role("tab", name="Summary").click()
+        await chart.get_by_role("tab", name="Medicines").click()
         async with at_most(REFILL_ACTIONS_MAX, chart):
             await press(chart, "Refill: Warfarin 5 mg")
             await expect(chart.locator(".order-summary")).to_contain_text("Dispense 30 tablets.")

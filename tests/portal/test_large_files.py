@@ -14,7 +14,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.gateway.files.storing import Content, ContentStore
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.charts import document, import_chart, open_document, pdf
+from tests.portal.charts import document, import_chart, open_document, open_section, pdf
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]
 
@@ -45,6 +45,7 @@ async def test_large_files_are_fetched_on_opening_and_erased_with_their_document
     async with endpoint_with(cluster, 0, Wallet.create("Dr Kim", "practitioner")):
         await log_in(visitor, cluster, 0, "Dr Kim")
         await visitor.turn_to(f"chart/{patient_id.hex()}")
+        await open_section(page, "documents")
         await page.get_by_text("4 MB").first.wait_for()
         assert [url for url in requested if "/Binary/" in url] == []
         await (await open_document(page, "upload.pdf")).get_by_text("Stored apart").wait_for()

@@ -118,7 +118,7 @@ async def test_staff_merge_two_patients_and_undo_it(
             return "Allergy to penicillin" in json.dumps(await post("/cds-services/order-sign", hook))
 
         assert not await has_allergy_alert()
-        await page.get_by_role("link", name="Merge patients").click()
+        await visitor.choose_in_menu("Merge patients")
         await pick_patient(page, "100", "Nora Udall")
         await pick_patient(page, "200", "Cora Udall")
         await page.get_by_role("button", name="Compare").click()

@@ -21,6 +21,7 @@ from consilium.runtime.net.ports import reserve_port
 from tests.cluster.endpoint import gateway_command
 from tests.installed.installation import send_over_mllp
 from tests.portal.at_work import endpoint_with, lock
+from tests.portal.charts import choose_in_more
 from tests.portal.portal_listener_fixtures import network_with_listener
 from tests.portal.ward_fixtures import chart, sign
 
@@ -119,8 +120,8 @@ async def find_and_read_new_patient(visitor):
             ).wait_for()
     await match.click()
     await expect(page.locator(".alerts")).to_contain_text("Penicillin")
-    await expect(page.locator("cs-chart-view")).to_contain_text("7.2")
-    await expect(page.locator("cs-chart-view")).not_to_contain_text("None recorded")
+    await expect(page.locator("cs-workspace")).to_contain_text("7.2")
+    await expect(page.locator("cs-workspace")).not_to_contain_text("None recorded")
     await visitor.look("outage-chart")
     await page.emulate_media(media="print")
     await expect(page.get_by_text(BANNER)).to_be_visible()
@@ -139,7 +140,7 @@ async def add_allergy_and_try_to_prescribe(visitor, doctor, folder):
     """In the chart of a patient whom the ledger knew before the outage, an order is checked but cannot be signed."""
     page = visitor.page
     await expect(page.locator(".alerts")).to_contain_text("Penicillin")
-    await page.locator("#action-entry").click()
+    await choose_in_more(page, "Add vitals")
     await page.get_by_label("Allergy or intolerance").check()
     await page.get_by_label("Substance").fill("Latex")
     await page.locator("[name=criticality]").first.check()

@@ -13,6 +13,7 @@ from consilium.appkit import filing
 from consilium.cli.demo.roles.seeding import PATIENT
 from consilium.contracts.api import DAY_MS
 from consilium.formats.clinical.decisions import DECISION
+from tests.portal.charts import open_section, request_general_records
 from tests.portal.journey_network import FAMILY_DOCTOR, PHARMACIST, journey_network
 
 pytestmark = [
@@ -133,11 +134,12 @@ async def test_reports_reach_the_doctor_and_the_pharmacist(portal_is_built, visi
 
         await chart.set_viewport_size({"width": 1440, "height": 900})
         await demo.log_in(doctor, FAMILY_DOCTOR.name, f"chart/{demo.network.patients[0].account.hex()}")
-        await press(chart, "Request the general records")
+        await request_general_records(chart)
         await chart.get_by_text("The request has been sent to the patient.").wait_for()
         await demo.reopen(patient, "home")
         await portal.get_by_role("link", name="Request for access").first.click()
         await press(portal.get_by_role("dialog"), "Let them read")
+        await open_section(chart, "allergies")
         await chart.get_by_role("button", name="Confirm: penicillin").wait_for()
         await expect(chart.locator("cs-chart")).not_to_contain_text(SENSITIVE_NAMES)
         await check_alerts_and_prescribe(doctor)

@@ -13,6 +13,7 @@ from playwright.async_api import expect
 from consilium import sdk
 from consilium.client.wallet import Wallet
 from tests.portal.at_work import endpoint_with, lock, log_in
+from tests.portal.charts import open_section
 from tests.portal.visitor import Visitor
 from tests.portal.ward_fixtures import DAY_MS, chart, sign
 
@@ -47,7 +48,7 @@ async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(
         await phone.page.get_by_text("Signed.").wait_for()
         await page.wait_for_url(re.compile("#/chart/"))
         await page.get_by_text("Penicillin").first.wait_for()
-        await page.get_by_role("region", name="Patient details").get_by_text("It ends on").wait_for()
+        await page.locator(".chart-header").get_by_text("It ends on").wait_for()
 
         await page.get_by_role("button", name="Write a note").click()
         await page.get_by_role("textbox").fill("Slept well.")
@@ -63,4 +64,5 @@ async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(
         await page.get_by_role("button", name="Record in the chart").click()
         await page.get_by_text("Recorded in the chart of Ada Byron").wait_for()
         await page.get_by_role("button", name="Close", exact=True).click()
+        await open_section(page, "documents")
         await page.get_by_text("Progress note").first.wait_for()

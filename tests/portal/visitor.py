@@ -162,7 +162,7 @@ class Visitor:
         await self.loaded()
 
     async def choose_in_menu(self, entry: str) -> None:
-        """Follow an entry of the menu. On a phone, open the drawer first."""
+        """Follow an entry of the menu. On a phone or in a chart, open the drawer first."""
         if not await self.page.locator("#navigation").is_visible():
             await self.page.get_by_role("button", name="Menu").click()
         await self.page.locator(".side-menu").get_by_role("link", name=entry, exact=True).click()

@@ -82,6 +82,7 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
 
   const names = rankNames(patients.flatMap((patient) => list(patient.name)), calendar.nowMs);
   const [[name] = [""], ...others] = groupBy(names, nameText);
+  const [family, given] = [list(names[0]?.family), [...list(names[0]?.given), ...list(names[0]?.suffix)]].map((parts) => parts.map(text).join(" ").trim());
   const [births, deaths] = [dates("birthDate"), dates("deceasedDateTime")];
   const sexes = distinct(patients.map(({ gender }) => text(gender))).sort((a, b) => Number(a === "unknown") - Number(b === "unknown"));
   const isDeceased = patients.some(hasDied);
@@ -92,6 +93,7 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
 
   return {
     name,
+    listedName: family && list(names[0].given).length ? `${family.toUpperCase()}, ${given}` : name,
     otherNames: others.map(([other, [{ use }]]) => qualified(other, language.code(text(use)))),
     birthDate: births[0] ?? null,
     age: births[0] && !isDeceased ? ageText(context, births[0]) : "",

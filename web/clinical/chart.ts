@@ -17,7 +17,7 @@ import { categoryOf } from "./resource-types.ts";
 import { buildSeries } from "./series.ts";
 import { standingOf } from "./status.ts";
 import type { Context } from "./titles.ts";
-import type { Category, Chart, ChartRecord, DisplayOptions, Entry } from "./types.ts";
+import type { Category, Chart, ChartRecord, DisplayOptions, Entry, Test } from "./types.ts";
 
 const MEDICATION_TYPES = ["MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration"];
 
@@ -86,7 +86,14 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
   const immunizations = lazy(() => reconcileImmunizations(context, ofType("Immunization")));
   const upcoming = lazy(() => ofType("Appointment").filter(isUpcoming).sort((a, b) => dateOf(a).ms - dateOf(b).ms).map(({ entry }) => entry));
   const geneticReports = () => records.filter(({ resource }) => typeOf(resource) === "DiagnosticReport" && isGenetic(object(resource))).map(described);
-  const results = lazy(() => buildSeries(context, [...ofType("Observation"), ...containedObservations(), ...geneticReports()]));
+  const observations = lazy(() => [...ofType("Observation"), ...containedObservations(), ...geneticReports()]);
+  const results = lazy(() => buildSeries(context, observations()));
+  // Tests of the same rank keep the order in which the laboratory has reported them.
+  const flowsheet = lazy(() => {
+    const positions = new Map(ofType("DiagnosticReport").flatMap(({ entry }) => entry.results.map(({ recordId }, index) => [recordId, index])));
+    const positionOf = ({ points }: Test) => positions.get(points[points.length - 1].recordId) ?? 0;
+    return buildSeries(context, observations(), true).tests.sort((a, b) => positionOf(a) - positionOf(b));
+  });
   return {
     get entries() { return entries(); },
     get banner() { return banner(); },
@@ -97,6 +104,7 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
     get upcoming() { return upcoming(); },
     get series() { return results().series; },
     get tests() { return results().tests; },
+    get flowsheet() { return flowsheet(); },
     entry(recordId: string): Entry<R> | undefined {
       const record = byId().get(recordId);
       return record && described(record).entry;

@@ -99,7 +99,7 @@ export function measure(formats: Formats, writer: FactWriter, value: Json, ownFl
     quantity,
     roundedQuantity,
     referenceRange: join(ranges.map((range) => referenceRangeText(formats, writer, range)), "; "),
-    limits,
+    limits: withLimits(limits),
     interpretation: all.length ? { ...all[0], text: join(distinct(all.map((flag) => flag.text))) } : null,
   };
 }

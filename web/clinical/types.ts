@@ -23,6 +23,8 @@ export interface ChartRecord {
   ingredients?: readonly string[];
   /** The flags that the institution's limits and mappings give an Observation and then each of its components, or "". */
   resultFlags?: readonly string[];
+  /** What the institution's lists say about a problem or a medicine: whether it is major, and which alert it raises in the banner. */
+  highlight?: { is_major: boolean; alert: string };
   /** Set this on a MedicationRequest from the prescription application. The ledger's state overrides the resource's status. */
   prescription?: { state: "open" | "dispensed" | "cancelled" | "expired"; note?: string };
 }
@@ -251,6 +253,8 @@ export interface ReconciledList<R extends ChartRecord = ChartRecord> {
 export interface Banner<R extends ChartRecord = ChartRecord> {
   /** The current official or usual name. It is empty if the chart has no Patient resource. */
   name: string;
+  /** The same name as a banner shows it, "HALVORSEN, Margit", or `name` if its parts are not recorded. */
+  listedName: string;
   /** Other names, with their use: "Layla Oldname (maiden name)". */
   otherNames: string[];
   birthDate: ClinicalDate | null;
@@ -282,6 +286,11 @@ export interface SeriesPoint {
   /** `text` with a readable precision, for lists. */
   readable: string;
   referenceRange: string;
+  /** In a flowsheet, the number in the unit of its row, and whether it was recorded in another unit. */
+  amount?: string;
+  isConverted?: boolean;
+  /** In a flowsheet, true if `date` says only when the value was stored. */
+  isUndated?: boolean;
   /** The limits of the reference range, in the unit of the series. */
   low: number | null;
   high: number | null;
@@ -306,7 +315,7 @@ export interface Series {
 }
 
 /** A row of a table of results. Blood pressure is one row with two series. */
-export interface Test extends Pick<Series, "key" | "title" | "category"> {
+export interface Test extends Pick<Series, "key" | "title" | "category" | "unit"> {
   /** Oldest first. There is at least one. */
   points: SeriesPoint[];
   /** The series that its plot shows. */
@@ -328,6 +337,8 @@ export interface Chart<R extends ChartRecord = ChartRecord> {
   readonly series: Series[];
   /** The same results with one row for each test. */
   readonly tests: Test[];
+  /** Like `tests`, but values share a row only if their test is the same and their units convert exactly. */
+  readonly flowsheet: Test[];
   entry(recordId: string): Entry<R> | undefined;
   /** Returns the entries of a category, newest first, including nested ones. */
   category(category: Category): Entry<R>[];

@@ -86,7 +86,7 @@ class Portal extends Part {
     try {
       const [{ comeBack }, { Shift: StaffLogin }, { staffPages }, { countWatcherOf }] = await Promise.all([
         import("./shift/login.js"), import("./shift/shift.js"), import("./shift/staff-pages.ts"), import("./inbox/counts.ts"), import("./place.ts"),
-        import("./shift/outage-banner.ts"),
+        import("./shift/outage-banner.ts"), import("./shift/top-bar.ts"),
       ]);
       tokens = (await comeBack()) as Tokens;
       const shift = await StaffLogin.begin(tokens);
@@ -214,10 +214,11 @@ class Portal extends Part {
       <a class="skip" href="#main" @click=${skipToContent}>${t("shell.skip")}</a>
       <header class="top">
         <a class="mark" href="#/">${LOGO} Consilium</a>
-        ${this.session && this.route.link === null ? html`<div class="who"><span>${this.shift?.name || this.session.wallet?.label}</span>
+        ${this.shift && this.route.link === null ? html`<cs-top-bar .shift=${this.shift} .pages=${this.pages} .isInChart=${page?.name === "chart"}></cs-top-bar>` : nothing}
+        ${this.session && this.route.link === null ? html`<div class="who">${this.shift ? nothing : html`<span>${this.session.wallet?.label}</span>`}
           <button @click=${() => this.lock()}>${icon("lock")}${t("shell.lock")}</button></div>` : nothing}
       </header>
-      <div class="frame ${hasMenu ? "" : page ? "wide" : "alone"}">
+      <div class="frame ${hasMenu ? "" : page ? "wide" : "alone"} ${page?.name === "chart" ? "has-chart" : ""}">
         ${hasMenu ? html`<cs-navigation .pages=${this.pages} .current=${page} .counts=${this.counts} .isStaff=${Boolean(this.shift)}></cs-navigation>` : nothing}
         <main id="main" tabindex="-1">${this.#notices()}<cs-refusal .error=${this.refusal}></cs-refusal>${this.#content()}</main>
       </div>

@@ -49,6 +49,11 @@ class Navigation extends Part {
   /** Whether the drawer is open. */
   declare isOpen: boolean;
 
+  /** Opens the drawer. A chart has no side menu, so the top bar calls this. */
+  open(): void {
+    this.isOpen = true;
+  }
+
   override willUpdate(changed: PropertyValues): void {
     if (changed.has("current")) this.isOpen = false;
   }
@@ -67,7 +72,7 @@ class Navigation extends Part {
             ${icon("menu")}<span>${t("shell.menu")}</span></button>${this.#badge("drawer-count", drawerCount)}</div>
       </nav>
       ${this.isOpen ? html`<wa-drawer open light-dismiss placement=${this.isStaff ? "start" : "end"} label=${t("shell.menu")}
-        @wa-after-hide=${() => this.#close(".menu-entry > button")}>
+        @wa-after-hide=${() => this.#close(".menu-entry > button, .top .open-menu")}>
         <div class="side-menu" @click=${(event: Event) => (event.target as Element).closest("a") && this.#close("main h1")}>${this.#menu(entries, "drawer")}</div>
       </wa-drawer>` : nothing}`;
   }
@@ -108,7 +113,7 @@ class Navigation extends Part {
   async #close(focusSelector: string): Promise<void> {
     this.isOpen = false;
     await this.updateComplete;
-    document.querySelector<HTMLElement>(focusSelector)?.focus();
+    [...document.querySelectorAll<HTMLElement>(focusSelector)].find((element) => element.checkVisibility())?.focus();
   }
 }
 customElements.define("cs-navigation", Navigation);

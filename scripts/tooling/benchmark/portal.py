@@ -54,8 +54,8 @@ CLINIC: Final = 1
 CLINICIAN: Final = "Dr Lee"
 DAY_MS: Final = 86_400_000
 SUMMARY: Final = (
-    ".chart:has([data-section='medications.current'] :is(li, .availability:not(.busy)))"
-    " [data-section='allergies.current']:not(:has(.busy))"
+    ":is(.chart, .workspace):has([data-section='medications.current'] :is(li, .availability:not(.busy)))"
+    " [data-section^='allergies']:not(:has(.busy))"
 )
 """A CSS selector that matches once the patient summary shows medications and has loaded all allergies."""
 PASSPHRASE: Final = "a sentence of several words"

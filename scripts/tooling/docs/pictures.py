@@ -29,7 +29,7 @@ STYLES: Final = re.compile(r"@font-face \{.*?\}\n", re.DOTALL)
 """Matches web font declarations, which are removed so that the image loads nothing from other sites."""
 ENDS_WITH: Final = "You can also try"
 BROWSERS: Final = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
-LAPTOP: Final = ViewportSize(width=1440, height=844)
+LAPTOP: Final = ViewportSize(width=1440, height=900)
 PHONE: Final = ViewportSize(width=390, height=844)
 SCALE: Final = 1.5
 COLOURS: Final = 128
@@ -105,6 +105,16 @@ def save(page: Page, name: str, *selectors: str) -> None:
     page.close()
 
 
+def open_long_chart(browser: Browser, link: str) -> Page:
+    """Open the old patient's chart from the doctor's inbox, which has her result once her records have arrived."""
+    page = open_page(browser, link, LAPTOP)
+    address = page.locator("a[href^='#/chart/']", has_text="Margit Halvorsen").first.get_attribute("href")
+    page.evaluate("(address) => { location.hash = address; }", address)
+    page.get_by_text("Not on the discharge list").wait_for()
+    page.get_by_text("Northgate, Riverside and St. Anna answered").wait_for()
+    return page
+
+
 def take_screenshots(program: str, address: str) -> None:
     """Follow the guided path until the doctor has read the chart and has a critical result in the inbox."""
     links = wait_for_links(address)
@@ -120,9 +130,11 @@ def take_screenshots(program: str, address: str) -> None:
 
         chart = open_page(browser, links["read"], LAPTOP)
         chart.get_by_text("Knee pain").first.wait_for()
-        chart.get_by_role("tab", name="Results").click()
-        chart.locator("[data-section=tests]").get_by_text("A1c").first.click()
-        save(chart, "chart", "[data-section=tests] canvas")
+        chart.close()
+        save(open_long_chart(browser, links["doctor"]), "chart")
+        flowsheet = open_long_chart(browser, links["doctor"])
+        flowsheet.get_by_role("tab", name="Results").click()
+        save(flowsheet, "flowsheet", ".plots canvas", ".plots .waiting")
 
         save(open_page(browser, links["log"], LAPTOP), "access-log", "main li:has-text('Dr. Lee')")
 

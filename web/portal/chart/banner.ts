@@ -3,22 +3,21 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { distinct } from "../../clinical/elements.ts";
 import type { Banner } from "../../clinical/index.ts";
-import { currentStays } from "../../clinical/stays.ts";
+import { latest } from "../../clinical/ranking.ts";
 import { t } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import { isCutOff } from "../parts/outage.ts";
-import type { ChartSource } from "../records/source.ts";
 import type { ChartContext, PortalItem } from "./context.ts";
 import { badges, type Markup } from "./lines.ts";
 import { availabilityNote } from "./lists.ts";
-import { confirmedSeries, latest } from "./results.ts";
+import { confirmedSeries } from "./results.ts";
 
 /** More identifiers than this are behind a disclosure. */
 const IDENTIFIERS_SHOWN = 1;
 /** A longer name would cover the chart if it stayed on the screen. */
 const STICKY_NAME_CHARS_MAX = 80;
 
-export type Identity = Pick<Banner, "name" | "otherNames" | "age" | "sex" | "deceased" | "warnings"> & { born: string; identifiers: ShownIdentifier[] };
+export type Identity = Pick<Banner, "name" | "listedName" | "otherNames" | "age" | "sex" | "deceased" | "warnings"> & { born: string; identifiers: ShownIdentifier[] };
 
 /** What the institution's own patient lists say. `numbers` are its record numbers. */
 export type KnownIdentity = Partial<Pick<Identity, "name" | "born" | "sex"> & { numbers: string[] }>;
@@ -30,19 +29,19 @@ interface ShownIdentifier {
   institution: string;
 }
 
-function identifierText({ label, value, institution }: ShownIdentifier): TemplateResult {
+export function identifierText({ label, value, institution }: ShownIdentifier): TemplateResult {
   return html`<bdi class="soft">${label}</bdi> <bdi>${value}</bdi>${institution ? html` (<bdi>${institution}</bdi>)` : nothing}`;
 }
 
-/** Renders the name and demographics. This part stays on the screen while a clinician scrolls. */
-export function identityBar(identity: Identity, actions: unknown = nothing, warning: unknown = nothing): TemplateResult {
+/** Renders the name and demographics for a patient, a guest or a saved page. */
+export function identityBar(identity: Identity, actions: unknown = nothing): TemplateResult {
   const { name, born, age, sex, identifiers, deceased } = identity;
   const facts = [age, sex, born && t("chart.born", { date: born })].filter(Boolean);
   return html`<div class="person ${name.length > STICKY_NAME_CHARS_MAX ? "long" : ""}" role="region" aria-label=${t("chart.whose")}>
     <h2><bdi>${name || t("chart.nameless")}</bdi></h2>
     <p>${deceased ? html`<span class="badge critical">${deceased}</span>` : nothing}${facts.map((fact) => html`<span>${fact}</span>`)}
       ${identifiers.slice(0, IDENTIFIERS_SHOWN).map((identifier) => html`<span>${identifierText(identifier)}</span>`)}</p>
-    ${actions === nothing ? nothing : html`<div class="acts">${actions}</div>`}${warning}</div>`;
+    ${actions === nothing ? nothing : html`<div class="acts">${actions}</div>`}</div>`;
 }
 
 function chip(context: ChartContext, item: PortalItem, style: string, text = item.title): TemplateResult {
@@ -55,7 +54,7 @@ function chip(context: ChartContext, item: PortalItem, style: string, text = ite
 const group = (label: string, content: unknown): TemplateResult => html`<div><dt>${label}</dt><dd>${content}</dd></div>`;
 
 /** Says why the banner has no allergies, or that those shown may not be all. "No known allergy" needs that warning most. */
-function allergyNote(context: ChartContext, hasChips: boolean): string {
+export function allergyNote(context: ChartContext, hasChips: boolean): string {
   const { current, past } = context.chart.allergies;
   const state = context.source.availability("allergies");
   if (isCutOff() && (state === "complete" || state === "partial")) return t(hasChips || past.length ? "chart.incomplete" : "availability.noneShown");
@@ -90,13 +89,6 @@ function criticalResults({ chart }: ChartContext): Markup {
     html`<span class="badge critical"><bdi>${series.title}</bdi> <bdi>${latest(series).readable}</bdi>, ${latest(series).date.day}</span> `));
 }
 
-function admissions(context: ChartContext): Markup {
-  const stays = context.audience === "clinician" && !context.chart.banner.deceased ? currentStays(context.chart.category("encounters"), Date.now()) : [];
-  if (!stays.length) return nothing;
-  return group(t("chart.admitted"), stays.map(({ source, date, recorded, confirmed, title }) => html`<bdi class="badge ${confirmed ? "warning" : "doubtful"}" title=${title}
-    >${t("chart.admittedAt", { institution: context.sourceName(source), date: (date ?? recorded).day })}${confirmed ? nothing : ` (${t("records.unconfirmed")})`}</bdi> `));
-}
-
 function otherIdentity({ otherNames, identifiers }: Identity): Markup {
   const others = identifiers.slice(IDENTIFIERS_SHOWN);
   if (!others.length && !otherNames.length) return nothing;
@@ -105,7 +97,7 @@ function otherIdentity({ otherNames, identifiers }: Identity): Markup {
     ${others.map((identifier) => html`<li>${identifierText(identifier)}</li>`)}</ul></details>`;
 }
 
-/** Renders the flags, allergies, critical results, current admissions and implants that follow the name. */
+/** Renders the flags, allergies, critical results and implants that follow the name. */
 export function alertBar(context: ChartContext, identity = identityOf(context)): TemplateResult {
   const { banner } = context.chart;
   const { flags, devices, warnings } = banner;
@@ -113,21 +105,13 @@ export function alertBar(context: ChartContext, identity = identityOf(context)):
       ${flags.length || warnings.length ? group(t("chart.flags"), [flags.map((item) => chip(context, item, "critical")), badges(warnings)]) : nothing}
       ${allergies(context)}
       ${criticalResults(context)}
-      ${admissions(context)}
       ${devices.length ? group(t("chart.devices"), devices.map((item) => chip(context, item, "info"))) : nothing}</dl>
     ${context.audience === "clinician" ? otherIdentity(identity) : nothing}</div>`;
 }
 
-/** Returns the key of the sentence that tells a clinician how far the consent reaches. <cs-chart-status> tells other readers. */
-function scopeKey({ access, reader, scope }: ChartSource): string {
-  if (reader !== "clinician" || access !== "open" || !scope) return "";
-  if (scope.general === "all" && scope.sensitive === "all") return "request.scope.elsewhere";
-  return scope.general === "all" && scope.sensitive === "none" ? "request.scope.general" : "request.scope.some";
-}
-
 /** States once the limits that apply to all of a chart's lists. */
-export function limitsBar({ source, hidesSensitive }: ChartContext): TemplateResult {
-  const keys = [scopeKey(source), hidesSensitive ? "chart.sensitive.hiddenEverywhere" : "", "chart.mayBeIncomplete"];
+export function limitsBar({ hidesSensitive }: ChartContext): TemplateResult {
+  const keys = [hidesSensitive ? "chart.sensitive.hiddenEverywhere" : "", "chart.mayBeIncomplete"];
   return html`<p class="chart-limits">${keys.filter(Boolean).map((key) => t(key)).join(" ")}</p>`;
 }
 

@@ -1,6 +1,7 @@
 // A clinician's chart at `#/chart/ID`. `#/chart/ID/HPAYMT` opens it for another purpose, and `#/chart/ID/BTG` in an emergency.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { keyed } from "lit/directives/keyed.js";
 import { repeat } from "lit/directives/repeat.js";
 import { Staffroom } from "../../client/staffroom.js";
 import "../care-plans/panel.ts";
@@ -9,7 +10,6 @@ import "../inbox/following-panel.ts";
 import { successCallout } from "../parts/callout.ts";
 import { recordedDay, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
-import "../records/chart-asking.ts";
 import { clinicianSource, SourceController, type ClinicianSource } from "../records/index.ts";
 import type { Shift } from "../shift/shift.js";
 import { PURPOSES } from "../work/asking.js";
@@ -18,13 +18,14 @@ import "../work/note.js";
 import { entitle } from "../work/patient.js";
 import { allergyConfirmation } from "./allergy-confirmation.ts";
 import type { KnownIdentity } from "./banner.ts";
-import type { PortalChart, PortalItem } from "./context.ts";
+import type { PortalChart } from "./context.ts";
 import "./decision-support.ts";
-import "./emergency-banner.ts";
 import { type ChartAction, type ChartExtension, type ChartPage, loadExtensions, type PanelValues } from "./extensions.ts";
 import "./new-entry.ts";
 import { RECORDS_PANEL, takePanel } from "./open-chart.ts";
-import "./view.ts";
+import { OpenItems } from "./workspace/open-items.ts";
+import "./workspace/workspace.ts";
+import type { WorkspaceAdditions } from "./workspace/workspace.ts";
 
 class ClinicianPage extends Part implements ChartPage {
   // The shell sets these before it attaches the page.
@@ -43,8 +44,10 @@ class ClinicianPage extends Part implements ChartPage {
   #extensionError: unknown;
   /** The values of the open panels by their action's id, in the order in which they were opened. */
   readonly #panels = new Map<string, PanelValues>();
+  readonly #openers = new Map<string, HTMLElement>();
+  readonly #openItems = new OpenItems(this);
   #confirmation = "";
-  #itemActions: ((item: PortalItem) => unknown) | undefined;
+  #itemActions: WorkspaceAdditions["itemActions"];
 
   get source(): ClinicianSource {
     return this.#source!;
@@ -79,11 +82,13 @@ class ClinicianPage extends Part implements ChartPage {
   async #extend(): Promise<void> {
     const { extensions, error } = await loadExtensions(this).catch((failure: unknown) => ({ extensions: [], error: failure }));
     [this.#extensions, this.#extensionError] = [[...extensions, allergyConfirmation(this)], error];
-    this.#itemActions = (item) => this.#extensions.map((extension) => extension.itemActions?.(item));
+    this.#itemActions = (item, isBrief) => this.#extensions.map((extension) => extension.itemActions?.(item, isBrief));
     this.requestUpdate();
   }
 
   openPanel(id: string, values?: PanelValues): void {
+    const opener = document.activeElement?.closest(".menu")?.querySelector("summary") ?? document.activeElement;
+    if (!this.#panels.has(id) && opener instanceof HTMLElement) this.#openers.set(id, opener);
     this.#panels.set(id, values ?? this.#panels.get(id) ?? {});
     this.#confirmation = "";
     void this.#focus(`#panel-${id}`);
@@ -92,14 +97,21 @@ class ClinicianPage extends Part implements ChartPage {
   closePanel(id: string, confirmation = ""): void {
     this.#panels.delete(id);
     this.#confirmation = confirmation;
-    void this.#focus(confirmation ? ".chart-confirmation" : `#action-${id}`);
+    void this.#focus(confirmation ? ".chart-confirmation" : "#chart-panel", confirmation ? undefined : this.#openers.get(id));
   }
 
-  async #focus(selector: string): Promise<void> {
+  /** Focuses `preferred` if it is still on the screen, and otherwise the element that the selector finds. */
+  async #focus(selector: string, preferred?: HTMLElement): Promise<void> {
     this.requestUpdate();
     await this.updateComplete;
-    await this.querySelector<Part>("cs-chart-view")?.updateComplete;
-    this.querySelector<HTMLElement>(selector)?.focus();
+    await this.querySelector<Part>("cs-workspace")?.updateComplete;
+    (preferred && this.contains(preferred) && preferred.checkVisibility() ? preferred : this.querySelector<HTMLElement>(selector))?.focus();
+  }
+
+  /** Escape closes the form that has the focus. It does not end a video call, or close a form behind a dialog. */
+  #closeOnEscape(event: KeyboardEvent, id: string): void {
+    const panel = event.currentTarget as HTMLElement;
+    if (event.key === "Escape" && !event.isComposing && !event.defaultPrevented && !panel.querySelector("video, dialog[open]")) this.closePanel(id);
   }
 
   /** Returns what the institution's own patient lists say, which is available without consent. */
@@ -114,6 +126,7 @@ class ClinicianPage extends Part implements ChartPage {
     if (!source || !this.isConnected) return;
     const person = { id: source.patient, name: this.patientName };
     entitle(person);
+    void this.#openItems.update();
     if (source.loading || !source.scope || source.access !== "open" || person.name === this.#attendedName) return;
     this.#attendedName = person.name;
     new Staffroom(this.shift.fhir).attend(person, source.purpose).then(({ last_visit_ms: lastVisitMs }) => {
@@ -129,7 +142,7 @@ class ClinicianPage extends Part implements ChartPage {
 
   override updated(): void {
     // The view describes new records in its own update, and the name comes from that description.
-    void this.querySelector<Part>("cs-chart-view")?.updateComplete.then(() => this.#identify());
+    void this.querySelector<Part>("cs-workspace")?.updateComplete.then(() => this.#identify());
   }
 
   #actions(): ChartAction[] {
@@ -139,7 +152,7 @@ class ClinicianPage extends Part implements ChartPage {
       panel: () => html`<cs-note .session=${this.shift.session} .shift=${this.shift} .path=${[this.patient, this.source.purpose]} .chart=${this}></cs-note>`,
     };
     const entries = ["order", "refer", "entry"].map((id): ChartAction =>
-      ({ id, label: t(`chart.${id}`), isHidden: note.isHidden, panel: () => html`<cs-new-entry .chart=${this} .panel=${id}></cs-new-entry>` }));
+      ({ id, label: t(`chart.${id}`), isHidden: note.isHidden, panel: ({ kind }) => keyed(kind, html`<cs-new-entry .chart=${this} .panel=${id} .initialKind=${kind}></cs-new-entry>`) }));
     const added = this.#extensions.flatMap((extension) => extension.actions?.() ?? []);
     const plans: ChartAction = {
       id: "plans", label: t("chart.plans"), isHidden: true, hasLink: true,
@@ -161,37 +174,22 @@ class ClinicianPage extends Part implements ChartPage {
     return isDenied && this.#extensions.some((extension) => extension.actions?.().length);
   }
 
-  #buttons(actions: ChartAction[]): TemplateResult {
-    return html`${repeat(actions.filter((action) => !action.isHidden), ({ id }) => id, ({ id, label }) => html`
-      <button class="quiet" id="action-${id}" aria-expanded=${this.#panels.has(id)} @click=${() => this.openPanel(id)}>${label}</button>`)}
-      ${this.source.rolePurpose || this.#hasOnlyPanels ? nothing : html`<a class="button quiet" href="#/glass/${this.patient}">${t("chart.glass")}</a>`}`;
-  }
-
   #notices(): TemplateResult {
     const { source } = this;
     return html`<cs-chart-death-notice .shift=${this.shift} .patient=${source.patient}></cs-chart-death-notice>
       ${this.#hasOnlyPanels ? html`<p class="chart-notice">${t("chart.onlyActions")}</p>` : nothing}
-      ${source.rolePurpose || this.#hasOnlyPanels ? nothing : html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`}
       ${this.#extensions.map((extension) => extension.notice?.())}
       ${this.#extensionError ? html`<p class="chart-notice">${t("chart.actionsFailed")}
         <button class="link" @click=${() => this.#extend()}>${t("chart.actionsRetry")}</button></p>` : nothing}
-      ${this.#panelLinks()}
       ${successCallout(this.#confirmation, "chart-confirmation")}`;
-  }
-
-  /** The banner has no room for another button, so links below it open further panels, such as the care plans. */
-  #panelLinks(): unknown {
-    if (!this.#actions().some(({ id, isHidden }) => id === "note" && !isHidden)) return nothing;
-    const link = ({ id, label }: ChartAction): TemplateResult =>
-      html`<button class="link" id="action-${id}" aria-expanded=${this.#panels.has(id)} @click=${() => this.openPanel(id)}>${label}</button>`;
-    return html`<div class="panel-links">${this.#actions().filter(({ hasLink }) => hasLink).map(link)}</div>`;
   }
 
   /** Renders the open panels. They are keyed and keep their order, so a video call continues while another panel opens. */
   #sidePanels(actions: ChartAction[]): TemplateResult | undefined {
     const openActions = [...this.#panels.keys()].flatMap((id) => actions.find((action) => action.id === id) ?? []);
     if (!openActions.length) return undefined;
-    return html`${repeat(openActions, ({ id }) => id, ({ id, label, panel }) => html`<section class="side-panel" aria-labelledby="panel-${id}">
+    return html`${repeat(openActions, ({ id }) => id, ({ id, label, panel }) => html`<section class="side-panel" aria-labelledby="panel-${id}"
+      @keydown=${(event: KeyboardEvent) => this.#closeOnEscape(event, id)}>
       <header><h2 id="panel-${id}" tabindex="-1">${label}</h2>
         <button class="quiet" aria-describedby="panel-${id}" @click=${() => this.closePanel(id)}>${t("chart.closePanel")}</button></header>
       ${panel(this.#panels.get(id) ?? {})}</section>`)}`;
@@ -201,13 +199,13 @@ class ClinicianPage extends Part implements ChartPage {
     const source = this.#source;
     if (!source) return nothing;
     const actions = this.#actions();
-    const additions = {
-      actions: this.#buttons(actions), warning: html`<cs-emergency-banner .source=${source}></cs-emergency-banner>`,
-      notice: this.#notices(), side: this.#sidePanels(actions), itemActions: this.#itemActions, hasOnlyPanels: this.#hasOnlyPanels,
-      lastVisitMs: this.#lastVisitMs ?? undefined, inboxRecordIds: this.#inboxRecordIds,
+    const additions: WorkspaceAdditions = {
+      actions, openPanels: [...this.#panels.keys()], openPanel: (id, values) => this.openPanel(id, values), side: this.#sidePanels(actions),
+      notice: this.#notices(), visits: this.#extensions.flatMap((extension) => extension.visits?.() ?? []), itemActions: this.#itemActions,
+      hasOnlyPanels: this.#hasOnlyPanels, lastVisitMs: this.#lastVisitMs, inboxRecordIds: this.#inboxRecordIds, openItems: this.#openItems,
     };
-    return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${additions}
-      @described=${this.#described}></cs-chart-view>`;
+    return html`<cs-workspace .source=${source} .known=${this.#listed(source.patient)} .additions=${additions}
+      @described=${this.#described}></cs-workspace>`;
   }
 }
 customElements.define("cs-chart", ClinicianPage);

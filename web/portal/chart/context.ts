@@ -33,17 +33,23 @@ export interface ChartContext {
   hidesSensitive: boolean;
   /** When the reader last opened this chart. Lines mark the records that the ledger received later. */
   lastVisitMs?: number;
+  /** The records of the reader's open inbox items, which stay new until they are acknowledged. */
+  openRecordIds?: ReadonlySet<string>;
   sourceName(id: string): string;
   /** Renders the buttons that applications add to a line of a reconciled list. */
-  itemActions?: (item: PortalItem) => unknown;
+  itemActions?: (item: PortalItem, isBrief?: boolean) => unknown;
+  /** True if the lists include unconfirmed records and mark them with a dagger, instead of setting them apart. */
+  mergesOutside?: boolean;
+  /** The chart before that merge. */
+  unmergedChart?: PortalChart;
 }
 
 const audienceOf = ({ reader }: ChartSource): Audience => (["patient", "representative", "relative"].includes(reader) ? "patient" : "clinician");
 
 export const isSensitive = (record: SourceRecord): boolean => record.categories.length > 0;
 
-export const isNew = ({ lastVisitMs }: ChartContext, entry?: PortalEntry): boolean =>
-  lastVisitMs !== undefined && entry !== undefined && entry.record.recordedMs > lastVisitMs;
+export const isNew = ({ lastVisitMs, openRecordIds }: ChartContext, entry?: PortalEntry): boolean =>
+  entry !== undefined && (entry.record.recordedMs > (lastVisitMs ?? Infinity) || Boolean(openRecordIds?.has(entry.recordId)));
 
 /** Returns whether providers have made or ended a link with a record. The page *Sharing* shows those links instead. */
 const isProviderLink = ({ isFhir, original }: SourceRecord): boolean =>

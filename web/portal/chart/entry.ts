@@ -45,23 +45,28 @@ class ItemElement extends Expandable {
 
   override render(): TemplateResult {
     const { context, item } = this;
-    const listed = listedEntries(item);
-    const details = () => (listed.length === 1 ? entryDetails(context, listed[0], true) : html`<ul class="lines">
-      ${listed.map((entry) => html`<li><cs-entry .context=${context} .entry=${entry}></cs-entry></li>`)}</ul>`);
     // An unconfirmed dispense in a confirmed line has its own buttons in the details.
     const entries = item.entries.filter((entry) => entry.confirmed || entry === item.entry);
-    return html`${this.disclosure(itemHeading(context, item), details)}${lineActions(context, entries)}${context.itemActions?.(item)}`;
+    return html`${this.disclosure(itemHeading(context, item), () => itemDetails(context, item))}${lineActions(context, entries)}${context.itemActions?.(item)}`;
   }
 }
 customElements.define("cs-item", ItemElement);
 
+/** Renders the records of a reconciled item, each with its source. */
+export function itemDetails(context: ChartContext, item: PortalItem): TemplateResult {
+  const listed = listedEntries(item);
+  return listed.length === 1 ? entryDetails(context, listed[0], true)
+    : html`<ul class="lines">${listed.map((entry) => html`<li><cs-entry .context=${context} .entry=${entry}></cs-entry></li>`)}</ul>`;
+}
+
 class Disclosure extends Expandable {
   static override properties = { ...Expandable.properties, heading: { attribute: false }, content: { attribute: false } };
-  declare heading: string;
+  /** A name, or the whole content of the line. */
+  declare heading: string | TemplateResult;
   declare content: () => unknown;
 
   override render(): TemplateResult {
-    return this.disclosure(html`<span class="name-of">${this.heading}</span>`, this.content);
+    return this.disclosure(typeof this.heading === "string" ? html`<span class="name-of">${this.heading}</span>` : this.heading, this.content);
   }
 }
 customElements.define("cs-disclosure", Disclosure);
@@ -85,7 +90,7 @@ function lineActions(context: ChartContext, entries: PortalEntry[]): unknown[] {
   return entries.map((entry) => {
     const { link } = entry.record;
     if (link) return html`<p class="linked"><a href=${link.href}>${link.label()}</a> <span class="soft">${link.state()}</span></p>`;
-    return entry.confirmed ? nothing : html`<cs-unconfirmed-actions .source=${context.source} .record=${entry.record}></cs-unconfirmed-actions>`;
+    return entry.confirmed || context.mergesOutside ? nothing : html`<cs-unconfirmed-actions .source=${context.source} .record=${entry.record}></cs-unconfirmed-actions>`;
   });
 }
 

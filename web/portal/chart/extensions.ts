@@ -35,9 +35,9 @@ export interface ChartAction {
   id: string;
   /** The text of the button in the banner, and the heading of the panel. */
   label: string;
-  /** If true, the banner has no button, and only `openPanel` opens the panel. */
+  /** If true, neither the banner nor its menu has a button, and only `openPanel` opens the panel. */
   isHidden?: boolean;
-  /** If true, a link under the banner opens the panel while the chart is readable. */
+  /** If true, the side navigation opens the panel while the chart is readable. */
   hasLink?: boolean;
   panel(values: PanelValues): unknown;
 }
@@ -47,8 +47,10 @@ export interface ChartExtension {
   actions?(): ChartAction[];
   /** Renders a message under the banner. */
   notice?(): unknown;
-  /** Renders buttons on a line of the medication, allergy, problem or immunization list. */
-  itemActions?(item: PortalItem): unknown;
+  /** Renders the patient's current appointments for the banner, the next one first. */
+  visits?(): unknown[];
+  /** Renders buttons on a line of the medication, allergy, problem or immunization list. With `isBrief`, only one button fits. */
+  itemActions?(item: PortalItem, isBrief?: boolean): unknown;
   /** Returns the FHIR Reference to the patient's open Encounter, or null. */
   encounter?(): object | null;
 }

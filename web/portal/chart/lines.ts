@@ -46,10 +46,19 @@ function provenance(context: ChartContext, entry: PortalEntry, sources: string[]
 }
 
 /** Marks a line if one of its records is new since the reader's last visit. */
-export const newBadge = (context: ChartContext, entries: (PortalEntry | undefined)[]): Markup =>
+const newBadge = (context: ChartContext, entries: (PortalEntry | undefined)[]): Markup =>
   (entries.some((entry) => isNew(context, entry)) ? html` <span class="badge new">${t("chart.new")}</span>` : nothing);
 
-function sensitiveBadges(entries: PortalEntry[]): TemplateResult[] {
+/** Marks what rests only on unconfirmed records. The line above the chart explains the mark once. */
+export const outsideMark = (isConfirmed: boolean): Markup =>
+  (isConfirmed ? nothing : html`<sup class="outside" role="img" aria-label=${t("chart.outside")} title=${t("chart.outside")}>†</sup>`);
+
+/** Renders the warnings of a line. If the lists merge unconfirmed records, a dagger replaces the warning about that. */
+export function lineBadges({ mergesOutside }: ChartContext, warnings: Warning[], isConfirmed: boolean): unknown {
+  return !mergesOutside || isConfirmed ? badges(warnings) : [outsideMark(false), badges(warnings.filter(({ code }) => code !== "unconfirmed"))];
+}
+
+export function sensitiveBadges(entries: PortalEntry[]): TemplateResult[] {
   const labels = new Set(entries.map((entry) => categoryLabel(entry.record)).filter(Boolean));
   return [...labels].map((text) => html` <span class="badge private">${text}</span>`);
 }
@@ -60,7 +69,7 @@ export function entryHeading(context: ChartContext, entry: PortalEntry): Templat
   const isFlagged = warnings.some((warning) => warning.code === "result");
   return html`<span class="headline"><bdi class="name-of ${voided ? "voided" : ""}">${title}</bdi>
       ${value ? html`<bdi class="value ${voided ? "voided" : levelClass(interpretation)}">${value}</bdi>` : nothing}
-      ${isFlagged || voided ? nothing : flag(interpretation)}${badges(warnings)}${sensitiveBadges([entry])}${newBadge(context, [entry])}</span>
+      ${isFlagged || voided ? nothing : flag(interpretation)}${lineBadges(context, warnings, entry.confirmed)}${sensitiveBadges([entry])}${newBadge(context, [entry])}</span>
     ${referenceRange ? html`<span class="meta">${t("chart.range")}: <bdi>${referenceRange}</bdi></span>` : nothing}
     <span class="meta">${typeLabel === title ? nothing : html`${typeLabel} · `}${fileSummary(entry)}${provenance(context, entry, [entry.source], true)}</span>`;
 }
@@ -70,7 +79,7 @@ export function itemHeading(context: ChartContext, item: PortalItem): TemplateRe
   const sources = [...new Set([item.source, ...item.sources])];
   const count = listedEntries(item).length;
   const lacksDosage = item.entry.category === "medications" && !item.entry.negated && item.entries.every((entry) => !entry.value);
-  return html`<span class="headline"><bdi class="name-of">${item.title}</bdi>${badges(item.warnings)}${sensitiveBadges(item.entries)}${newBadge(context, item.entries)}</span>
+  return html`<span class="headline"><bdi class="name-of">${item.title}</bdi>${lineBadges(context, item.warnings, item.entry.confirmed)}${sensitiveBadges(item.entries)}${newBadge(context, item.entries)}</span>
     ${item.value ? html`<bdi class="value">${item.value}</bdi>` : lacksDosage ? html`<span class="soft">${t("chart.noDosage")}</span>` : nothing}
     ${item.note ? html`<bdi class="meta decision">${item.note}</bdi>` : nothing}
     <span class="meta">${provenance(context, item.entry, sources, false)}${count > 1
@@ -80,7 +89,7 @@ export function itemHeading(context: ChartContext, item: PortalItem): TemplateRe
 function resultRow(row: ResultRow, hasRanges: boolean, isExact: boolean): TemplateResult {
   const style = row.voided ? "voided" : levelClass(row.interpretation);
   return html`<tr data-record=${row.recordId}><th scope="row"><bdi class=${row.voided ? "voided" : ""}>${row.title}</bdi></th>
-    <td><bdi class="value ${style}">${isExact ? row.value : row.readable}</bdi>${row.voided ? nothing : flag(row.interpretation)}${badges(row.warnings)}</td>
+    <td><bdi class="value ${style}">${isExact ? row.value : row.readable}</bdi>${row.voided ? nothing : flag(row.interpretation)}${badges(row.warnings.filter(({ code }) => isExact || code !== "unconfirmed"))}</td>
     ${hasRanges ? html`<td class="soft"><bdi>${row.referenceRange}</bdi></td>` : nothing}</tr>`;
 }
 

@@ -48,11 +48,11 @@ export const unconfirmedItems = (context: ChartContext, items: PortalItem[]): Ma
   (items.length ? unconfirmedBox(itemLines(context, items)) : nothing);
 
 /** Renders what currently applies in a reconciled list. Statements of absence follow the items that they may contradict. */
-export function currentItems(context: ChartContext, name: ListName): TemplateResult {
+export function currentItems(context: ChartContext, name: ListName, lines: unknown = itemLines(context, context.chart[name].current)): TemplateResult {
   const { current, negated, unconfirmed, contradictions, past, review } = context.chart[name];
   const count = current.length + negated.length + unconfirmed.length;
   const onLines = new Set([...current, ...negated].flatMap((item) => item.warnings.map((warning) => warning.text)));
-  return html`<div class="current">${itemLines(context, current)}</div>
+  return html`<div class="current">${lines}</div>
     ${contradictions.filter((text) => !onLines.has(text)).map((text) => html`<p class="contradiction" dir="auto">${text}</p>`)}
     ${negated.length ? html`<div class="negated">${has(`chart.${name}.negated`) ? html`<h3>${t(`chart.${name}.negated`)}</h3>` : nothing}
       ${itemLines(context, negated)}</div>` : nothing}
@@ -95,6 +95,7 @@ function pagedEntries(context: ChartContext, entries: PortalEntry[], hasDays = f
 
 /** Renders records in the given order, optionally under a heading for each day. */
 export function entryList(context: ChartContext, entries: PortalEntry[], hasDays = false): TemplateResult {
+  if (context.mergesOutside) return html`${entries.length ? pagedEntries(context, entries, hasDays) : nothing}`;
   const confirmed = entries.filter((entry) => entry.confirmed);
   return html`${unconfirmedEntries(context, entries)}${confirmed.length ? pagedEntries(context, confirmed, hasDays) : nothing}`;
 }

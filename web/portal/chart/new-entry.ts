@@ -7,10 +7,10 @@ import { Part } from "../parts/part.js";
 import "../parts/refusal.js";
 import { addressed, authorOf, letterCategories, letterField, loadRecipients, newIdentifier, type Recipient, recipientField, recordAll, type Resource } from "../referrals/resources.ts";
 import { t } from "../referrals/texts.ts";
-import { measurementFields } from "../uploads/forms.ts";
-import { observation } from "../uploads/resources.ts";
 import { chosenMeta } from "../work/note-categories.ts";
+import { CodeSuggestions, conceptOf } from "./code-suggestions.ts";
 import type { ChartPage } from "./extensions.ts";
+import { vitalSignFields, vitalSigns } from "./vital-signs.ts";
 
 const HL7 = "http://terminology.hl7.org/CodeSystem/";
 const NAME_CHARS_MAX = 200;
@@ -23,7 +23,9 @@ type Values = Record<string, string>;
 /** `resource` receives the references to the patient and the clinician, and the time. */
 interface EntryKind {
   fields(values: Values, recipients: Recipient[]): Field[];
-  resource(values: Values, patient: object, author: object, now: string): object;
+  resource(values: Values, patient: object, author: object, now: string): object | object[];
+  /** The field for whose text the gateway suggests codes. */
+  codedField?: string;
 }
 
 const coded = (system: string, code: string) => ({ coding: [{ system: HL7 + system, code }] });
@@ -49,23 +51,22 @@ export const KINDS: Record<string, EntryKind> = {
     resource: ({ specialty, priority }, subject, requester, authoredOn) =>
       ({ resourceType: "ServiceRequest", status: "active", intent: "order", priority, subject, requester, authoredOn, category: [REFERRAL], code: { text: specialty } }),
   },
-  vitals: {
-    fields: (values) => measurementFields(values, {}),
-    resource: (values, subject, author) => ({ ...observation(values, subject), performer: [author] }),
-  },
+  vitals: { fields: vitalSignFields, resource: (values, subject, author, now) => vitalSigns(values, subject, now).map((sign) => ({ ...sign, performer: [author] })) },
   allergy: {
+    codedField: "substance",
     fields: () => [{ ...textField("substance"), hint: t("entry.substance.hint") }, textField("reaction", true),
       choiceField("criticality", "radios", ["high", "low", "unable-to-assess"])],
-    resource: ({ substance, reaction, criticality }, patient, recorder, recordedDate) => ({
-      resourceType: "AllergyIntolerance", clinicalStatus: coded("allergyintolerance-clinical", "active"), code: { text: substance },
+    resource: ({ substance, coding, reaction, criticality }, patient, recorder, recordedDate) => ({
+      resourceType: "AllergyIntolerance", clinicalStatus: coded("allergyintolerance-clinical", "active"), code: conceptOf(substance, coding),
       criticality, patient, recorder, recordedDate, ...(reaction && { reaction: [{ manifestation: [{ text: reaction }] }] }),
     }),
   },
   problem: {
+    codedField: "diagnosis",
     fields: () => [textField("diagnosis"), choiceField("certainty", "radios", ["confirmed", "provisional"], "confirmed")],
-    resource: ({ diagnosis, certainty }, subject, recorder, recordedDate) => ({
+    resource: ({ diagnosis, coding, certainty }, subject, recorder, recordedDate) => ({
       resourceType: "Condition", clinicalStatus: coded("condition-clinical", "active"), verificationStatus: coded("condition-ver-status", certainty),
-      category: [coded("condition-category", "problem-list-item")], code: { text: diagnosis }, subject, recorder, recordedDate,
+      category: [coded("condition-category", "problem-list-item")], code: conceptOf(diagnosis, coding), subject, recorder, recordedDate,
     }),
   },
 };
@@ -74,11 +75,14 @@ class NewEntry extends Part {
   static override properties = { values: { state: true }, recipients: { state: true }, problem: { state: true } };
   declare chart: ChartPage;
   declare panel: "order" | "refer" | "entry";
+  /** The type of entry that the form starts with. */
+  declare initialKind: string | undefined;
   declare values: Values | undefined;
   declare recipients: Recipient[] | undefined;
   declare problem: unknown;
   /** The resources by their form's values. A retry sends the same bytes, which the endpoint records only once. */
   readonly #sent = new Map<string, Resource[]>();
+  readonly #suggestions = new CodeSuggestions(this);
 
   override firstUpdated(): void {
     if (this.panel !== "entry") void this.#loadRecipients();
@@ -93,7 +97,7 @@ class NewEntry extends Part {
   }
 
   get #kind(): EntryKind | undefined {
-    return KINDS[this.panel === "entry" ? this.values?.kind ?? "" : this.panel];
+    return KINDS[this.panel === "entry" ? this.values?.kind ?? this.initialKind ?? "" : this.panel];
   }
 
   async #record(values: Values): Promise<void> {
@@ -101,25 +105,29 @@ class NewEntry extends Part {
     const recipient = this.recipients?.find(({ value }) => value === values.recipient);
     const letterMeta = values.letter ? await chosenMeta(this, values.letter) : undefined;
     const key = JSON.stringify([values, letterMeta]);
-    const resource = {
-      ...this.#kind?.resource(values, { reference: `Patient/${patient}` }, authorOf(shift), new Date().toISOString()),
-      identifier: newIdentifier(), ...(encounter && { encounter }),
-    } as Resource;
-    const resources = this.#sent.get(key) ?? (recipient ? addressed(shift, resource, recipient, values.letter ?? "", letterMeta) : [resource]);
+    const entries = [this.#kind?.resource(values, { reference: `Patient/${patient}` }, authorOf(shift), new Date().toISOString())].flat()
+      .map((entry) => ({ ...entry, identifier: newIdentifier(), ...(encounter && { encounter }) }) as Resource);
+    const resources = this.#sent.get(key) ?? (recipient ? addressed(shift, entries[0], recipient, values.letter ?? "", letterMeta) : entries);
     this.#sent.set(key, resources);
-    const isAnchored = await (recipient ? recordAll(shift, resources, source.purpose) : record(shift.fhir, resources[0], source.purpose));
+    const isAnchored = await (resources.length > 1 ? recordAll(shift, resources, source.purpose) : record(shift.fhir, resources[0], source.purpose));
     void source.refresh();
     this.chart.closePanel(this.panel, t(!isAnchored ? "entry.later" : recipient ? "referral.placed" : `${this.panel}.recorded`));
   }
 
   override render(): unknown {
-    const kindField = this.panel === "entry" ? [choiceField("kind", "radios", ["vitals", "allergy", "problem"])] : [];
-    const fields = [...kindField, ...(this.#kind?.fields(this.values ?? {}, this.recipients ?? []) ?? [])];
+    const kindField = this.panel === "entry" ? [choiceField("kind", "radios", ["vitals", "allergy", "problem"], this.initialKind)] : [];
+    const codedField = this.#kind?.codedField;
+    const fields = [...kindField, ...(this.#kind?.fields(this.values ?? {}, this.recipients ?? []) ?? [])]
+      .flatMap((field) => (field.name === codedField ? [field, ...this.#suggestions.fields()] : [field]));
     const read = (values: FormValues): Values => Object.fromEntries(fields.map(({ name }) => [name, values.text(name)]));
+    const change = (values: FormValues): void => {
+      this.values = read(values);
+      this.#suggestions.search(this.chart.shift, this.values.kind, values.text(this.#kind?.codedField ?? ""));
+    };
     const extra = fields.some(({ name }) => name === "letter") ? letterCategories(this.chart.shift, this.values?.letter ?? "") : nothing;
     return html`<cs-refusal .error=${this.problem} .retry=${() => this.#loadRecipients()}></cs-refusal>
       ${this.chart.source.hasWriteBasis ? nothing : html`<p class="chart-notice">${t("entry.unconfirmed")}</p>`}
-      ${form({ fields, extra, button: t(`${this.panel}.record`), change: (values) => (this.values = read(values)), submit: (values) => this.#record(read(values)) })}`;
+      ${form({ fields, extra, button: t(`${this.panel}.record`), change, submit: (values) => this.#record(read(values)) })}`;
   }
 }
 customElements.define("cs-new-entry", NewEntry);

@@ -3,18 +3,16 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { repeat } from "lit/directives/repeat.js";
 import type { Series, SeriesPoint, Test } from "../../clinical/index.ts";
+import { latest } from "../../clinical/ranking.ts";
 import { t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import type { ChartContext, PortalChart } from "./context.ts";
 import { entryDetails } from "./entry.ts";
-import { badges, dateTime, flag, levelClass, newBadge, shortFlag, type Markup } from "./lines.ts";
+import { badges, dateTime, flag, levelClass, shortFlag, type Markup } from "./lines.ts";
 import "./trend.ts";
 
 const COLUMNS = ["test", "latest", "range", "date", "source", "previous"];
 const HISTORY_COLUMNS = ["date", "result", "range", "source"];
-const LEVELS = ["critical", "abnormal"];
-
-export const latest = (series: Test): SeriesPoint => series.points[series.points.length - 1];
 
 const confirmedOnly = <T extends Test | Series>(series: T): T => ({ ...series, points: series.points.filter((point) => point.confirmed) });
 
@@ -24,15 +22,6 @@ export function confirmedSeries(chart: PortalChart, category: Series["category"]
     .filter((test) => test.category === category)
     .map((test) => ({ ...confirmedOnly(test), plots: test.plots.map(confirmedOnly).filter(({ points }) => points.length > 1) }))
     .filter((test) => test.points.length);
-}
-
-/** Sorts critical and abnormal tests first, and the others by their latest result. */
-export function byUrgency(all: Test[]): Test[] {
-  const rank = (series: Test) => {
-    const index = LEVELS.indexOf(latest(series).interpretation?.level ?? "");
-    return index < 0 ? LEVELS.length : index;
-  };
-  return all.toSorted((a, b) => rank(a) - rank(b) || latest(b).date.ms - latest(a).date.ms);
 }
 
 const pointValue = (point: SeriesPoint, renderFlag = flag): TemplateResult =>
@@ -68,7 +57,7 @@ class ResultsTable extends Part {
   #test(series: Test): TemplateResult {
     const point = latest(series);
     const previous = series.points.at(-2);
-    return html`<tr data-record=${point.recordId}><th scope="row">${this.#toggle(series.key, html`<bdi>${series.title}</bdi>`)}${newBadge(this.context, [this.context.chart.entry(point.recordId)])}</th>
+    return html`<tr data-record=${point.recordId}><th scope="row">${this.#toggle(series.key, html`<bdi>${series.title}</bdi>`)}</th>
         <td class="latest">${pointValue(point)}</td>${rangeCell(point)}
         <td class="date">${dateTime(point.date)}</td><td class="source"><bdi>${this.context.sourceName(point.source)}</bdi></td>
         <td class="previous">${previous ? html`${pointValue(previous, shortFlag)}<br>${dateTime(previous.date)}` : nothing}</td></tr>

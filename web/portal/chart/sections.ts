@@ -4,12 +4,14 @@ import { html, nothing, type TemplateResult } from "lit";
 import { mayHaveAttachments } from "../../clinical/attachments.ts";
 import { categoryOf } from "../../clinical/resource-types.ts";
 import { isDirective } from "../../clinical/directives.ts";
-import type { Category, Series } from "../../clinical/index.ts";
-import { has, moment, t } from "../parts/language.js";
+import type { Category, Series, Test } from "../../clinical/index.ts";
+import { isPatientNotice } from "../../clinical/news.ts";
+import { byUrgency, latest } from "../../clinical/ranking.ts";
+import { has, t } from "../parts/language.js";
 import { type ChartContext, type PortalEntry } from "./context.ts";
 import type { Markup } from "./lines.ts";
 import { availability, currentItems, entryList, itemLines, unconfirmedEntries, unconfirmedItems, type ListName } from "./lists.ts";
-import { byUrgency, confirmedSeries, latest, resultsTable } from "./results.ts";
+import { confirmedSeries, resultsTable } from "./results.ts";
 
 export type Tab =
   | "summary" | "medications" | "allergies" | "results" | "problems" | "immunizations" | "documents" | "encounters" | "timeline";
@@ -28,29 +30,31 @@ export const isClinical = (entry: PortalEntry): boolean => !entry.nested && !ADM
 export const label = ({ audience }: ChartContext, key: string): string =>
   t(audience === "patient" && has(`chart.${key}.patient`) ? `chart.${key}.patient` : `chart.${key}`);
 
-function card(context: ChartContext, key: string, content: unknown, action: unknown = nothing): TemplateResult {
+export function card(context: ChartContext, key: string, content: unknown, action: unknown = nothing): TemplateResult {
   return html`<section class="card" data-section=${key}><header><h2>${label(context, key)}</h2>${action}</header>${content}</section>`;
 }
 
-const ofCategory = ({ chart }: ChartContext, category: Category): PortalEntry[] => chart.category(category).filter((entry) => !entry.nested);
+const isResult = (category: Category): boolean => category === "results" || category === "vitals";
 
-const optionalCard = (context: ChartContext, key: string, entries: PortalEntry[]): Markup =>
+export const ofCategory = ({ chart }: ChartContext, category: Category): PortalEntry[] => chart.category(category).filter((entry) => !entry.nested);
+
+export const optionalCard = (context: ChartContext, key: string, entries: PortalEntry[]): Markup =>
   (entries.length ? card(context, key, entryList(context, entries)) : nothing);
 
 const mayBeDocument = ({ resource }: PortalEntry["record"]): boolean =>
   categoryOf(resource) === "documents" || resource.resourceType === "ImagingStudy" || mayHaveAttachments(resource);
 
 /** Returns documents, imaging studies, and reports that have a file. A day's readings are listed with the results. */
-const documents = ({ chart }: ChartContext): PortalEntry[] =>
-  chart.entriesWhere(mayBeDocument).filter((entry) => !entry.nested
+const documents = ({ chart, audience }: ChartContext): PortalEntry[] =>
+  chart.entriesWhere(mayBeDocument).filter((entry) => !entry.nested && (audience === "patient" || !isPatientNotice(entry))
     && (entry.category === "documents" || entry.type === "ImagingStudy" || (entry.attachments.length && entry.category !== "vitals")));
 
 const completeList = (context: ChartContext, kind: Category, entries: PortalEntry[], hasDays = false): TemplateResult =>
   html`${entryList(context, entries, hasDays)}${availability(context, kind, !entries.length)}`;
 
-function reconciled(context: ChartContext, name: ListName): TemplateResult {
+function reconciled(context: ChartContext, name: ListName, action: unknown): TemplateResult {
   const { past } = context.chart[name];
-  return html`${card(context, `${name}.current`, currentItems(context, name))}
+  return html`${card(context, `${name}.current`, currentItems(context, name), action)}
     ${past.length ? card(context, `${name}.past`, itemLines(context, past)) : nothing}`;
 }
 
@@ -73,9 +77,10 @@ function latestResults(context: ChartContext, category: Series["category"]): Tem
     ${availability(context, category, false)}`;
 }
 
-function bannerItems(context: ChartContext, key: "flags" | "devices"): Markup {
+export function bannerItems(context: ChartContext, key: "flags" | "devices"): Markup {
   const items = context.chart.banner[key];
   if (!items.length) return nothing;
+  if (context.mergesOutside) return card(context, key, itemLines(context, items));
   return card(context, key, html`${itemLines(context, items.filter((item) => item.entry.confirmed))}
     ${unconfirmedItems(context, items.filter((item) => !item.entry.confirmed))}`);
 }
@@ -100,40 +105,28 @@ export function summary(context: ChartContext, openTab: OpenTab): TemplateResult
   return html`<div class="columns">${columns.map((cards) => html`<div>${cards}</div>`)}</div>`;
 }
 
-/** Renders the records of the inbox item from which the reader came. */
-export function inboxRecords(context: ChartContext, recordIds: string[]): Markup {
-  if (!recordIds.length) return nothing;
-  const entries = recordIds.flatMap((recordId) => context.chart.entry(recordId) ?? []);
-  const isIncomplete = entries.length < recordIds.length && !context.source.loading;
-  return card(context, "fromInbox", html`${entryList(context, entries)}${isIncomplete ? html`<p class="empty">${t("chart.fromInbox.missing")}</p>` : nothing}`);
-}
-
-/** Counts the records that are new since the reader's last visit. The summary shows only some of them, so a button lists all. */
-export function newRecords(context: ChartContext, isListed: boolean, toggle: () => void): Markup {
-  const entries = context.chart.entriesWhere(({ recordedMs }) => recordedMs > (context.lastVisitMs ?? Infinity)).filter(isClinical);
-  if (!entries.length) return nothing;
-  return html`<p class="new-records">${t("chart.newSince", { count: entries.length, when: moment(context.lastVisitMs ?? 0) })}
-    <button class="link" aria-expanded=${isListed} @click=${toggle}>${t("chart.showNew")}</button></p>
-    ${isListed ? card(context, "newRecords", entryList(context, entries)) : nothing}`;
+/** Renders the results that no table of `tests` shows, and the orders. */
+export function reportsAndOrders(context: ChartContext, tests: Test[]): TemplateResult {
+  const tabulated = new Set(tests.flatMap((series) => series.points.flatMap((point) => [point.recordId, point.pairedRecordId])));
+  const reports = context.chart.entries.filter(({ category, type, confirmed, nested, recordId }) => !nested && !tabulated.has(recordId)
+    && (context.mergesOutside ? type === "ImagingStudy" || isResult(category) : confirmed && isResult(category)));
+  const requests = ofCategory(context, "care").filter(({ type, record }) => type === "ServiceRequest" && !isDirective(record.resource));
+  return html`${optionalCard(context, "reports", reports)}${optionalCard(context, "orders", requests)}`;
 }
 
 function results(context: ChartContext): TemplateResult {
   const { chart } = context;
   const [tests, vitals] = [byUrgency(confirmedSeries(chart, "results")), confirmedSeries(chart, "vitals")];
-  const tabulated = new Set([...tests, ...vitals].flatMap((series) => series.points.flatMap((point) => [point.recordId, point.pairedRecordId])));
-  const entries = chart.entries.filter((entry) => entry.category === "results" || entry.category === "vitals");
-  const reports = entries.filter((entry) => entry.confirmed && !entry.nested && !tabulated.has(entry.recordId));
-  const requests = ofCategory(context, "care").filter(({ type, record }) => type === "ServiceRequest" && !isDirective(record.resource));
-  const orders = optionalCard(context, "orders", requests);
-  if (!entries.length) return html`${card(context, "results", availability(context, "results", true))}${orders}`;
+  const entries = chart.entries.filter((entry) => isResult(entry.category));
+  if (!entries.length) return html`${card(context, "results", availability(context, "results", true))}${reportsAndOrders(context, [])}`;
   return html`${unconfirmedEntries(context, entries.filter((entry) => !entry.nested))}
     ${tests.length ? card(context, "tests", resultsTable(context, tests)) : nothing}
     ${vitals.length ? card(context, "vitals", resultsTable(context, vitals)) : nothing}
-    ${optionalCard(context, "reports", reports)}${orders}${availability(context, "results", false)}`;
+    ${reportsAndOrders(context, [...tests, ...vitals])}${availability(context, "results", false)}`;
 }
 
-function problems(context: ChartContext): TemplateResult {
-  return html`${reconciled(context, "problems")}
+function problems(context: ChartContext, action: unknown): TemplateResult {
+  return html`${reconciled(context, "problems", action)}
     ${(["procedures", "care", "family"] as const).map((category) => optionalCard(context, category, ofCategory(context, category)))}`;
 }
 
@@ -164,13 +157,13 @@ export function searchResults(context: ChartContext, query: string): TemplateRes
     ${entryList(context, found)}${availability(context, "other", false)}`);
 }
 
-/** Renders a tab that has no state of its own. */
-export function section(context: ChartContext, tab: Exclude<Tab, "summary" | "timeline">): TemplateResult {
+/** Renders a tab that has no state of its own. `action` stands beside the heading of a reconciled list. */
+export function section(context: ChartContext, tab: Exclude<Tab, "summary" | "timeline">, action: unknown = nothing): TemplateResult {
   if (tab === "results") return results(context);
-  if (tab === "problems") return problems(context);
+  if (tab === "problems") return problems(context, action);
   if (tab === "encounters") return encounters(context);
   if (tab === "documents") return card(context, "documents", completeList(context, "documents", documents(context)));
-  return reconciled(context, tab);
+  return reconciled(context, tab, action);
 }
 
 /** Renders every record for a saved page. */

@@ -7,7 +7,13 @@ import { locale, number, t } from "../parts/language.js";
 import { PlotElement } from "../parts/plot-element.ts";
 
 const HEIGHT_PX = 220;
+const COMPACT_HEIGHT_PX = 160;
 const DAY_S = 86_400;
+
+export interface Mark {
+  ms: number;
+  label: string;
+}
 
 const plotted = (series: Series) => series.points.filter((point) => point.value !== null && ["day", "time"].includes(point.date.precision));
 
@@ -36,17 +42,34 @@ function drawRanges(plot: uPlot, series: Series, colour: string): void {
   plot.ctx.restore();
 }
 
+/** Draws a dashed line for each mark inside the plot, and names it on the side that has more room. */
+function drawMarks(plot: uPlot, marks: Mark[], colour: string, font: string): void {
+  const { ctx, bbox: { left, top, width, height } } = plot;
+  ctx.save();
+  Object.assign(ctx, { strokeStyle: colour, fillStyle: colour, lineWidth: uPlot.pxRatio, font: `${12 * uPlot.pxRatio}px ${font}`, textBaseline: "top" });
+  ctx.setLineDash([3 * uPlot.pxRatio, 3 * uPlot.pxRatio]);
+  marks.map(({ ms, label }) => ({ x: plot.valToPos(ms / 1000, "x", true), label })).filter(({ x }) => x >= left && x <= left + width).forEach(({ x, label }, index) => {
+    const isLeft = x > left + width / 2;
+    ctx.stroke(new Path2D(`M${x} ${top}v${height}`));
+    ctx.textAlign = isLeft ? "right" : "left";
+    ctx.fillText(label, x + (isLeft ? -5 : 5) * uPlot.pxRatio, top + index * 14 * uPlot.pxRatio, width / 1.5);
+  });
+  ctx.restore();
+}
+
 class Trend extends PlotElement {
-  static override properties = { series: { attribute: false } };
+  static override properties = { series: { attribute: false }, marks: { attribute: false } };
   declare series: Series[];
+  /** Times to mark with a dashed line, such as the start of a medicine. A plot with this property is compact. */
+  declare marks: Mark[] | undefined;
 
   override render(): TemplateResult {
     const [{ groupTitle, unit }] = this.series;
     const all = this.series.flatMap((series) => series.points);
     const drawn = this.series.flatMap(plotted);
     const notes = [
-      unit && t("chart.trend.unit", { unit }),
-      drawn.some((point) => point.low !== null || point.high !== null) && t("chart.trend.band"),
+      unit && !this.marks && t("chart.trend.unit", { unit }),
+      !this.marks && drawn.some((point) => point.low !== null || point.high !== null) && t("chart.trend.band"),
       this.series.length > 1 && t("chart.trend.dashed", { name: this.series[1].title }),
       drawn.length < all.length && t("chart.trend.undrawn", { count: all.length - drawn.length }),
     ];
@@ -58,17 +81,18 @@ class Trend extends PlotElement {
     const tables = this.series.map(plotted).map((points): uPlot.AlignedData => [points.map(({ date }) => date.ms / 1000), points.map(({ value }) => value)]);
     const extent = this.series.flatMap(plotted).flatMap(({ value, low, high }) => [value, low, high]).filter((value) => value !== null);
     return [{
-      height: HEIGHT_PX, padding: [10, 44, 0, 0],
+      height: this.marks ? COMPACT_HEIGHT_PX : HEIGHT_PX, padding: [10, this.marks ? 22 : 44, 0, 0],
       scales: { y: { range: () => uPlot.rangeNum(Math.min(...extent), Math.max(...extent), 0.1, true) } },
       series: [{}, ...tables.map((_, index) => ({
         stroke: style.accentColor, width: 2, dash: index ? [6, 4] : [], spanGaps: true, points: { show: true, size: 7, fill: style.accentColor },
       }))],
       axes: [
-        { ...axis, size: 30, space: (_plot, _axis, firstS, lastS) => (lastS - firstS < 7 * DAY_S ? 100 : 60),
+        { ...axis, size: 30, space: (_plot, _axis, firstS, lastS) => (lastS - firstS < 7 * DAY_S ? 100 : this.marks && lastS - firstS > 720 * DAY_S ? 35 : 60),
           values: (_plot, ticks, _axis, _space, step) => tickLabels(ticks, step) },
-        { ...axis, size: 56, values: (_plot, ticks) => ticks.map((tick) => number(tick)) },
+        { ...axis, size: this.marks ? 46 : 56, values: (_plot, ticks) => ticks.map((tick) => number(tick)) },
       ],
-      hooks: { drawClear: [(plot) => this.series.forEach((series) => drawRanges(plot, series, style.outlineColor))] },
+      hooks: { drawClear: [(plot) => this.series.forEach((series) => drawRanges(plot, series, style.outlineColor))],
+        draw: [(plot) => drawMarks(plot, this.marks ?? [], style.caretColor, style.fontFamily)] },
     }, tables.length === 1 ? tables[0] : uPlot.join(tables)];
   }
 }

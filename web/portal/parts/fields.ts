@@ -17,6 +17,9 @@ interface BaseField {
   hint?: string;
   /** Fields are required by default. A required checkbox must be ticked. */
   optional?: boolean;
+  /** In a side panel, two such fields share a row. `startsRow` makes a field the first of its row. */
+  isHalf?: boolean;
+  startsRow?: boolean;
   /** Returns an error message, or undefined if the value is valid. It runs only if the built-in checks pass. */
   validate?: (values: FormValues) => string | undefined;
 }

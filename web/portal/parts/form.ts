@@ -94,7 +94,8 @@ class Form extends Part {
     return html`<form novalidate @submit=${(event: SubmitEvent) => this.#submit(event)}
       @input=${(event: Event) => change?.(new FormValues(new FormData(event.currentTarget as HTMLFormElement)))}>
       ${this.errors.size ? this.#errorSummary() : nothing}
-      ${repeat(fields, (field) => field.name, (field) => html`<div class="field ${this.errors.has(field.name) ? "has-error" : ""}">${this.#field(field)}</div>`)}
+      ${repeat(fields, (field) => field.name, (field) => html`<div class="field ${this.errors.has(field.name) ? "has-error" : ""}
+        ${field.isHalf ? "is-half" : ""} ${field.startsRow ? "starts-row" : ""}">${this.#field(field)}</div>`)}
       ${extra ?? nothing}
       <div class="buttons">
         <button class=${isDestructive ? "danger" : ""} aria-disabled=${this.isBusy}>${button}</button>${secondary ?? nothing}

@@ -27,6 +27,8 @@ export function availabilityText(source: ChartSource, kind: Category, isEmpty: b
 /** Returns only what is particular to one list, for a chart whose banner states the limits that all lists share. */
 function briefText(source: ChartSource, kind: Category, isEmpty: boolean, isFiltered: boolean): string {
   const state = source.availability(kind);
+  // The line above a clinician's chart already says that records are missing.
+  if (state === "failed" && source.reader === "clinician") return isEmpty ? t("availability.noneLoaded") : "";
   if (state === "loading" || state === "failed") return availabilityText(source, kind, isEmpty, "");
   if (!isEmpty) return "";
   if (state === "withheld" || state === "ended") return t(`availability.${state}.empty`);

@@ -49,6 +49,7 @@ interface OpenedChart {
   ingredients?: Record<string, string[]>;
   /** The flags that the institution's own rules give, by record. */
   result_flags?: Record<string, string[]>;
+  highlights?: Record<string, SourceRecord["highlight"]>;
 }
 
 type Resource = SourceRecord["resource"] & {
@@ -85,6 +86,10 @@ export class ClinicianSource extends ChartSource {
   exchange: ExchangeSummary | undefined;
   /** If the reader's roles hide part of the chart, the purpose for which they read the rest. */
   rolePurpose = "";
+  /** Whether the endpoint, or its node, has stopped answering. */
+  isOffline = false;
+  /** When the endpoint last confirmed that the loaded records are current. */
+  checkedMs = Date.now();
   /** The FHIR IDs of the documents that were released from this page. A document keeps its ID across versions. */
   readonly released = new Set<unknown>();
 
@@ -98,7 +103,6 @@ export class ClinicianSource extends ChartSource {
   #hasFirstTypes = false;
   /** Only the first load of a chart is the clinician's own request, which the ledger may refuse. */
   #hasOpened: boolean;
-  #isOffline = false;
   #wasCutOff = false;
   /** The reason for the next load. The endpoint then remembers it. */
   #reason = "";
@@ -129,7 +133,7 @@ export class ClinicianSource extends ChartSource {
         status = await this.#open(false, signal);
       }
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
-      this.#mark = status.mark;
+      [this.#mark, this.checkedMs] = [status.mark, Date.now()];
       this.isArriving = status.loading ?? false;
       this.failure = status.incomplete && !status.loading ? new Refused(status.lost ? "gateway.records_missing" : "gateway.unreachable") : null;
     } catch (error) {
@@ -175,7 +179,8 @@ export class ClinicianSource extends ChartSource {
       for (const { fullUrl, resource, search } of bundle.entry ?? []) {
         const record = resource && search?.mode === "match" ? recordOf(resource, fullUrl, sensitive) : null;
         if (record && !status.link_records?.includes(record.recordId)) {
-          found.set(record.recordId, { ...record, ingredients: status.ingredients?.[record.recordId], resultFlags: status.result_flags?.[record.recordId] });
+          const { recordId } = record;
+          found.set(recordId, { ...record, ingredients: status.ingredients?.[recordId], resultFlags: status.result_flags?.[recordId], highlight: status.highlights?.[recordId] });
         }
       }
       return bundle;
@@ -212,7 +217,7 @@ export class ClinicianSource extends ChartSource {
       } catch (error) {
         if (signal.aborted || (isAway(error) && ++missed < MISSED_POLLS_MAX)) continue;
         if (!isAway(error)) this.#keepOnly(() => false);
-        [this.failure, this.#isOffline] = [error, true];
+        [this.failure, this.isOffline] = [error, true];
         this.notify();
         if (!isAway(error)) return;
       }
@@ -224,11 +229,12 @@ export class ClinicianSource extends ChartSource {
       this.exchange = status.exchange;
       this.notify();
     }
+    if (status.connected && status.mark === this.#mark && !this.failure && !isCutOff()) this.checkedMs = Date.now();
     const isDue = Date.now() - this.#updatedMs >= UPDATE_INTERVAL_MS;
-    const hasReconnected = (this.#isOffline && status.connected) || (this.#wasCutOff && !isCutOff());
+    const hasReconnected = (this.isOffline && status.connected) || (this.#wasCutOff && !isCutOff());
     // The endpoint hears no events about a closed chart. Asking again is free, because it requests nothing that is refused.
     const mayHaveNews = status.outdated || (status.mark === "" && !this.failure);
-    [this.#isOffline, this.#wasCutOff] = [!status.connected, isCutOff()];
+    [this.isOffline, this.#wasCutOff] = [!status.connected, isCutOff()];
     if (status.mark === this.#reportedMark && !hasReconnected && !(mayHaveNews && isDue)) return;
     [this.#reportedMark, this.#updatedMs] = [status.mark, Date.now()];
     await this.refresh();

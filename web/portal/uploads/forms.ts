@@ -30,7 +30,7 @@ export function fieldsOf(draft: Draft, initial: Draft["values"]): Field[] {
   return [{ name: "file", type: "file", label: t("uploads.field.file"), hint, optional: Boolean(draft.file), accept: "application/pdf,image/jpeg,image/png,image/webp,image/gif" }, title];
 }
 
-export function measurementFields(values: Draft["values"], initial: Draft["values"]): Field[] {
+function measurementFields(values: Draft["values"], initial: Draft["values"]): Field[] {
   const choices = Object.keys(MEASUREMENTS).map((value) => ({ value, label: t(`uploads.measure.${value}`) }));
   const which: Field = { name: "measurement", type: "radios", label: t("uploads.field.measurement"), value: initial.measurement, choices };
   const measurement = MEASUREMENTS[values.measurement];
@@ -50,7 +50,7 @@ export function measurementFields(values: Draft["values"], initial: Draft["value
     { name: "time", label: t("uploads.field.time"), hint: t("uploads.field.time.hint"), value: initial.time, optional: true, validate: timeError }];
 }
 
-function timeError(form: FormValues): string | undefined {
+export function timeError(form: FormValues): string | undefined {
   const [date, time] = [form.text("date"), form.text("time")];
   if (!time || !/^\d{4}-/.test(date)) return undefined;
   if (!/^([01]?\d|2[0-3])[:.][0-5]\d$/.test(time)) return t("uploads.badTime");

@@ -56,8 +56,7 @@ const document = (title: string, subject: object, attachments: object[]): Resour
   category: [concept("51855-5", "Patient note")], description: title.trim(), content: attachments.map((attachment) => ({ attachment })),
 });
 
-export function observation(values: Draft["values"], subject: object): Resource {
-  const measurement = MEASUREMENTS[values.measurement];
+export function observation(values: Draft["values"], subject: object, measurement = MEASUREMENTS[values.measurement]): Resource {
   const unit = unitOf(measurement, values.unit);
   const quantity = (typed: string) => ({ value: decimal(typed), unit: unit.label, system: "http://unitsofmeasure.org", code: unit.code });
   const result = values.measurement !== "pressure" ? { valueQuantity: quantity(values.value) } : { component: [

@@ -31,7 +31,7 @@ export default {
   "form.patient": "Suchen Sie die Person und wählen Sie sie unter „{label}“ aus.",
   "picker.label": "Person suchen",
   "picker.hint": "Geben Sie einen Namen oder dessen Anfang, ein Geburtsdatum oder eine Patientennummer ein.",
-  "picker.hint.network": "Geben Sie einen Namen, ein Geburtsdatum oder eine Patientennummer ein. Personen aus anderen Einrichtungen finden Sie über die Karte, den Einmalschlüssel oder eine amtliche Nummer, etwa de-kvnr: A123456780.",
+  "picker.hint.network": "Geben Sie einen Namen, ein Geburtsdatum oder eine Patientennummer ein. Personen aus anderen Einrichtungen finden Sie über die Karte, den Einmalschlüssel oder eine amtliche Nummer nach ihrem Kürzel, etwa de-kvnr: NUMMER.",
   "picker.search": "Suchen",
   "picker.scan": "Karte scannen",
   "picker.count": { one: "1 Person passt. Prüfen Sie die Angaben und wählen Sie die Person aus.", other: "{count} Personen passen. Prüfen Sie die Angaben und wählen Sie die Person aus." },

@@ -31,7 +31,7 @@ export default {
   "form.patient": "Search for the patient, and pick them under “{label}”.",
   "picker.label": "Find a patient",
   "picker.hint": "Enter a name or its beginning, a date of birth or a record number.",
-  "picker.hint.network": "Enter a name, a date of birth or a record number. For another institution’s patient, use their card, their one-time key or a national identifier, such as us-ssn: 536-22-8143.",
+  "picker.hint.network": "Enter a name, a date of birth or a record number. For another institution’s patient, use their card, their one-time key or a national identifier after its scheme, as in us-ssn: NUMBER.",
   "picker.search": "Search",
   "picker.scan": "Scan a card",
   "picker.count": { one: "1 patient matches. Check the details, and pick the patient.", other: "{count} patients match. Check the details, and pick the patient." },

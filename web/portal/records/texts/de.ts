@@ -1,6 +1,7 @@
 export default {
   "availability.none": "Nichts dokumentiert.",
   "availability.noneShown": "Es werden keine Einträge angezeigt.",
+  "availability.noneLoaded": "Keine in den geladenen Einträgen.",
   "availability.notice": "Diese Liste ist möglicherweise unvollständig. Neue Einträge erscheinen mitunter erst nach einigen Minuten, und jede Person kann Einträge in ihrer Akte ablehnen.",
   "availability.loading": "Wird geladen …",
   "availability.partial.empty": "In den allgemeinen Unterlagen ist nichts eingetragen. Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
@@ -23,7 +24,7 @@ export default {
   "source.failed": "Einige Einträge konnten nicht geladen werden. Diese Akte ist möglicherweise unvollständig oder veraltet.",
   "source.lost": "Einige Einträge fehlen bei den Kliniken, die sie aufbewahren sollten. Diese Akte ist daher unvollständig. Fragen Sie die Klinik, die sie erstellt hat.",
   "source.failed.details": "Technische Details",
-  "source.denied.clinician": "Sie haben keine Einwilligung für diese Akte. Sie sehen nur, was Ihre Einrichtung dokumentiert hat. Eine leere Liste bedeutet daher nicht, dass es nichts gibt.",
+  "source.denied.clinician": "Sie haben keine Einwilligung für diese Akte. In den Listen können daher Einträge fehlen.",
   "source.denied.representative": "Diese Unterlagen werden zurückgehalten. Nur die Person selbst und Sorgeberechtigte können sie lesen. Bitten Sie die Person um einen Link.",
   "source.denied.link": "Diese Unterlagen werden zurückgehalten, weil dieser Link nichts mehr öffnet.",
   "source.ended.clinician": "Ihr Zugriff ist beendet, weil die Einwilligung widerrufen wurde oder abgelaufen ist. Sie sehen nur noch die Einträge Ihrer Einrichtung.",

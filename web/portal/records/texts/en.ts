@@ -1,6 +1,7 @@
 export default {
   "availability.none": "None recorded.",
   "availability.noneShown": "No entries are shown.",
+  "availability.noneLoaded": "None in the records that loaded.",
   "availability.notice": "This list may be incomplete. New entries can take some minutes to appear, and patients can keep entries out of their chart.",
   "availability.loading": "Loading …",
   "availability.partial.empty": "None recorded in the general records. Any restricted or sensitive entries are withheld.",
@@ -23,7 +24,7 @@ export default {
   "source.failed": "Some records could not be loaded. This chart may be incomplete or out of date.",
   "source.lost": "Some records are missing at the hospitals that should keep them, so this chart is incomplete. Ask the hospital that wrote them.",
   "source.failed.details": "Technical details",
-  "source.denied.clinician": "You have no consent to read this chart. You see only what your own institution recorded, so an empty list does not mean that there is nothing.",
+  "source.denied.clinician": "You have no consent to read this chart, so its lists may lack entries.",
   "source.denied.representative": "These records are withheld. Only the patient and a guardian can read them. Ask the patient to send you a link.",
   "source.denied.link": "These records are withheld, because this link no longer opens anything.",
   "source.ended.clinician": "Your access has ended, because the consent was revoked or has expired. Only your institution's own records remain.",

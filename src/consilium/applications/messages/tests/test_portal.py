@@ -12,7 +12,7 @@ from consilium.applications.prescription import client as prescription_client
 from consilium.applications.prescription.demo import data as prescription_data
 from consilium.cli.demo.roles import uploads
 from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
-from tests.portal.charts import open_document
+from tests.portal.charts import choose_in_more, open_document
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -193,7 +193,7 @@ async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(
         )
         await click(page, "Prescribe")
         refill = page.get_by_role("region", name="Refill", exact=True)
-        await expect(page.get_by_role("region", name="Patient details")).to_contain_text(name)
+        await expect(page.locator(".patient-banner h2")).to_have_accessible_name(name)
         await expect(refill.get_by_role("heading", name=medication).first).to_be_visible()
         await expect(refill.locator(".order-summary")).to_contain_text("Take one")
         await expect(refill.locator(".order-summary")).to_contain_text("Dispense 28 tablets.")
@@ -203,7 +203,7 @@ async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(
         inbox = await prescription_client.inbox(demo.network.patients[0].session, hospital)
         assert [prescription.medicine for prescription in inbox.prescriptions].count("Ramipril 5 mg") == 2
 
-        await click(page, "Send a message")
+        await choose_in_more(page, "Send a message")
         message = page.get_by_role("region", name="Send a message")
         await message.locator("input[name=subject]").fill("Your blood pressure")
         await message.locator("textarea").fill("Please measure it next week.")

@@ -25,6 +25,7 @@ from consilium.cli.demo.roles.seeding import DOCTOR
 from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from tests.cluster.application_gateway import LOCAL_POLL
+from tests.portal.charts import open_section
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -104,8 +105,9 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     assert status.text is not None
     assert account_of(status.text.prescription.patient) == bytes.fromhex(patient)
 
-    # The order is in the chart, from where it takes two actions to refill it, and one more to override the alert.
+    # Among the chart's medicines, it takes two actions to refill the order, and one more to override the alert.
     await page.get_by_role("button", name="Close", exact=True).click()
+    await open_section(page, "medications")
     await page.get_by_role("button", name="Refill: Amoxicillin 500 mg").click()
     await page.get_by_label("The patient has tolerated this before").check()
     await expect(page.locator(".order-summary")).to_contain_text(
@@ -163,6 +165,7 @@ async def _with_warfarin_prescribed_in_the_chart(demo: Demo, visitor: Visitor) -
     chart_text = json.dumps(await demo.network.request("doctor", "GET", query))
     assert (chart_text.count('"text": "Warfarin 5 mg"'), "Ibuprofen 600 mg" in chart_text) == (1, False)
 
+    await open_section(page, "medications")
     await page.get_by_role("button", name="Cancel prescription: Warfarin 5 mg").click()
     await page.get_by_role("button", name="Cancel this prescription").click()
     await page.get_by_text("This prescription was cancelled").wait_for()
@@ -212,6 +215,7 @@ async def _with_imported_warfarin(demo: Demo, visitor: Visitor, folder: Path) ->
     await page.get_by_role("heading", name=INTERACTION).wait_for()
 
     await page.get_by_role("button", name="Close", exact=True).click()
+    await open_section(page, "medications")
     await page.get_by_role("button", name="Refill: Warfarin 5 mg").click()
     await _change_dosage(page, "tablet")
     await page.get_by_text("was written elsewhere").wait_for()

@@ -45,6 +45,7 @@ from tests.cluster.ordinary_care_fixtures import (
 )
 from tests.cluster.patient_fixtures import Patient
 from tests.conftest import reserved_port as reserved_port
+from tests.portal.charts import open_section
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -216,6 +217,7 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
     await press("I work here")
     await page.locator("cs-place").wait_for()
     await visitor.turn_to(f"chart/{town.patient}")
+    await open_section(page, "medications")
     decision_form = page.locator("cs-medication-decision")
     for action in ("Pause", "Resume"):
         await press(f"{action}: Ramipril")
@@ -228,7 +230,7 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
         await page.get_by_text(f"Ramipril 5 mg is {action.lower()}d.").wait_for()
     await page.get_by_role("button", name="Close", exact=True).click()
 
-    await press("Discharge medicines")
+    await press("Review medicines")
     review = page.locator("cs-reconciliation")
     await expect(review.locator("[data-change=added]")).to_contain_text("Amlodipine")
     await expect(review.locator("[data-change=unchanged]")).to_have_count(3)

@@ -8,9 +8,10 @@ import { Api, t } from "consilium-web/portal/parts/kit.ts";
 import { addTexts } from "consilium-web/portal/parts/language.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import { permissionsOf } from "consilium-web/portal/parts/permissions.ts";
+import { formatInZone } from "consilium-web/portal/parts/time-zone.ts";
 import "./appointment.ts";
 import "./chart-booking.ts";
-import { canCheckIn, type Entry, kindOf, loadEntries, statusTag, startOf } from "./entries.ts";
+import { canCheckIn, type Entry, kindOf, loadEntries, statusTag } from "./entries.ts";
 import de from "./texts/de.js";
 import en from "./texts/en.js";
 import { DAY_MS } from "./times.js";
@@ -18,6 +19,7 @@ import "./walk-in.ts";
 
 const REFRESH_INTERVAL_MS = 15_000;
 const ACCOUNTS_MAX = 16;
+const START_FORMAT: Intl.DateTimeFormatOptions = { weekday: "short", day: "numeric", month: "short", hour: "numeric", minute: "2-digit" };
 
 /** Calls `run` at an interval for as long as the element is on the page. */
 class Repeater extends Part {
@@ -76,13 +78,21 @@ class Appointments implements ChartExtension {
     return [...(this.#mayBook ? [book, walkIn] : []), { id: "appointment", label: t("appointments.panel"), isHidden: true, panel: ({ visit }) => this.#panel(visit) }];
   }
 
+  get #current(): Entry[] {
+    return this.#entries.filter(({ status, end_ms: endMs }) => status === "arrived" || (status === "booked" && endMs > Date.now() - DAY_MS));
+  }
+
   notice(): unknown {
-    const current = this.#entries.filter(({ status, end_ms: endMs }) => status === "arrived" || (status === "booked" && endMs > Date.now() - DAY_MS));
     return html`<cs-refusal .error=${this.#error} .retry=${() => this.refresh()}></cs-refusal>
-      ${current.some(canCheckIn) ? html`<cs-appointment-refresh .run=${() => this.refresh()}></cs-appointment-refresh>` : nothing}
-      ${current.map((entry) => html`<p class="chart-appointment">${statusTag(entry)}
-        <button type="button" class="link" @click=${() => this.#open(entry)}>${[startOf(entry), kindOf(entry), entry.service].filter(Boolean).join(" · ")}</button>
-        ${entry.status === "arrived" && entry.patient !== this.#page.patient ? t("appointments.otherAccount") : nothing}</p>`)}`;
+      ${this.#current.some(canCheckIn) ? html`<cs-appointment-refresh .run=${() => this.refresh()}></cs-appointment-refresh>` : nothing}`;
+  }
+
+  visits(): unknown[] {
+    const label = (entry: Entry): string => [formatInZone(entry.start_ms, START_FORMAT, entry.time_zone), kindOf(entry)].join(" · ");
+    return this.#current.toSorted((a, b) => Number(b.status === "arrived") - Number(a.status === "arrived") || a.start_ms - b.start_ms)
+      .map((entry) => html`<span class="chart-appointment">${entry.status === "booked" && !entry.is_suspended ? nothing : statusTag(entry)}
+        <button type="button" class="link" title=${entry.service || nothing} @click=${() => this.#open(entry)}>${label(entry)}</button>
+        ${entry.status === "arrived" && entry.patient !== this.#page.patient ? t("appointments.otherAccount") : nothing}</span>`);
   }
 
   /** An Encounter holds only the notes and orders of its own account, so a linked account's appointment opens that chart. */

@@ -2,13 +2,13 @@
 
 import { html, nothing } from "lit";
 import { keyed } from "lit/directives/keyed.js";
+import { awaitsReview } from "consilium-web/clinical/stays.ts";
 import type { PortalEntry, PortalItem } from "consilium-web/portal/chart/context.ts";
 import type { ChartExtension, ChartPage, PanelValues } from "consilium-web/portal/chart/extensions.ts";
 import { actionButton, t } from "consilium-web/portal/parts/kit.ts";
 import { permissionsOf } from "consilium-web/portal/parts/permissions.ts";
 import "./chart-panel.ts";
 import { type DecisionKind, decisionsFor, needsConfirmation, sendDecision } from "./decision-form.ts";
-import { awaitsReview } from "./discharges.ts";
 import { openRefill, orderOf, ordersOf } from "./line-orders.ts";
 import { RECONCILIATION_PANEL } from "./reconciliation.ts";
 import { post } from "./requests.ts";
@@ -22,10 +22,13 @@ function cancellableId(page: ChartPage, entry: PortalEntry): string | undefined 
   return isOpen ? identifier.find(({ system }) => system === ORDER_SYSTEM)?.value : undefined;
 }
 
-function lineButtons(page: ChartPage, item: PortalItem, openDecision: (item: PortalItem, kind: DecisionKind) => void): unknown {
+function lineButtons(page: ChartPage, item: PortalItem, openDecision: (item: PortalItem, kind: DecisionKind) => void, isBrief = false): unknown {
   const orders = ordersOf(item);
   const kinds = decisionsFor(item);
-  if (!orders.length && !kinds.length) return nothing;
+  if (isBrief && kinds.includes("stop")) {
+    return html`<button class="second" aria-label="${t("decide.stop")}: ${item.title}" @click=${() => openDecision(item, "stop")}>${t("decide.stop")}</button>`;
+  }
+  if (isBrief || (!orders.length && !kinds.length)) return nothing;
   const confirm = async (key: string): Promise<void> => {
     await sendDecision(page, item.entry, { kind: "confirm" }, key);
     await page.source.refresh();
@@ -74,13 +77,13 @@ export async function chartActions(page: ChartPage): Promise<ChartExtension> {
     actions: () => [
       { id: "decision", label: t(`decide.${decision?.kind ?? "stop"}`), isHidden: true, panel: decisionPanel },
       {
-        id: RECONCILIATION_PANEL, label: t(page.chart && awaitsReview(page.chart) ? "reconcile.due" : "reconcile.title"), isHidden: true, hasLink: true,
+        id: RECONCILIATION_PANEL, label: t(page.chart && awaitsReview(page.chart) ? "reconcile.due" : "reconcile.title"), isHidden: true,
         panel: () => html`<cs-reconciliation .page=${page}></cs-reconciliation>`,
       },
       { id: "prescribe", label: t("prescribe.nav"), panel: panel("prescribe") },
       { id: "refill", label: t("prescribe.refill"), isHidden: true, panel: panel("refill") },
       { id: "cancel-prescription", label: t("prescribe.cancel"), isHidden: true, panel: (values) => cancelPanel(page, values) },
     ],
-    itemActions: (item) => lineButtons(page, item, openDecision),
+    itemActions: (item, isBrief) => lineButtons(page, item, openDecision, isBrief),
   };
 }

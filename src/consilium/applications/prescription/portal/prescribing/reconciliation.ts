@@ -4,6 +4,7 @@ import { html, nothing } from "lit";
 import { keyed } from "lit/directives/keyed.js";
 import { repeat } from "lit/directives/repeat.js";
 import { type MedicationChange, medicationChanges } from "consilium-web/clinical/medication-changes.ts";
+import { lastDischarge } from "consilium-web/clinical/stays.ts";
 import { type ChartContext, contextOf, type PortalItem, type PortalRecord } from "consilium-web/portal/chart/context.ts";
 import type { ChartPage } from "consilium-web/portal/chart/extensions.ts";
 import { itemHeading } from "consilium-web/portal/chart/lines.ts";
@@ -13,7 +14,6 @@ import { locale } from "consilium-web/portal/parts/language.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import { SourceController } from "consilium-web/portal/records/controller.ts";
 import { type DecisionKind, decisionsFor, needsConfirmation, sendDecision } from "./decision-form.ts";
-import { lastDischarge } from "./discharges.ts";
 import { post } from "./requests.ts";
 
 type Change = MedicationChange<PortalRecord>;

@@ -37,7 +37,7 @@ export default {
   "replace.withoutPrescription": "Änderung ohne neues Rezept speichern",
   "reconcile.omitted": "Nicht in der Entlassmedikation",
   "reconcile.title": "Medikation prüfen",
-  "reconcile.due": "Entlassmedikation",
+  "reconcile.due": "Listen vergleichen",
   "reconcile.stay": "Diese Seite vergleicht die heutige Liste mit der vor der Aufnahme am {start} ({institution}).",
   "reconcile.noStay": "Die für Sie sichtbaren Einträge zeigen keine kürzliche Entlassung. Dies ist die heutige Liste.",
   "reconcile.letters": "Lesen Sie auch die Briefe der Klinik, denn die Liste zeigt keine Änderungen, die nur in einem Brief stehen.",

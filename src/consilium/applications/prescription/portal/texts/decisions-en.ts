@@ -37,7 +37,7 @@ export default {
   "replace.withoutPrescription": "Save the change without a new prescription",
   "reconcile.omitted": "Not on the discharge list",
   "reconcile.title": "Review medicines",
-  "reconcile.due": "Discharge medicines",
+  "reconcile.due": "Compare the lists",
   "reconcile.stay": "This page compares today's list with the list before {institution} admitted the patient on {start}.",
   "reconcile.noStay": "The records that you can see show no recent discharge, so this is today's list.",
   "reconcile.letters": "Read the hospital's letters too, because the list does not show changes that only a letter mentions.",

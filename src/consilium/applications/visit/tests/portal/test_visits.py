@@ -30,6 +30,7 @@ from consilium.contracts.kernel.earning import programme_of
 from tests.cluster.endpoint import gateway_command
 from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, lock, log_in
+from tests.portal.charts import choose_in_more
 from tests.portal.conftest import browser_program as browser_program, portal_is_built as portal_is_built
 from tests.portal.demo import reopen
 from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, POLL_MS, Visitor
@@ -277,7 +278,7 @@ async def book_and_move_from_the_chart(doctor: Visitor, ada: Visitor, cluster: A
     licence_id = await credentials.licence_of(clinic, lee.identity)
     await client.offer(clinic, lee, licence_id, start_ms, minutes=20, places=2)
     await doctor.turn_to(f"chart/{cluster.patient.identity.hex()}")
-    await page.get_by_role("button", name="Book an appointment").click()
+    await choose_in_more(page, "Book an appointment")
     in_person = ada.page.locator(".visits li").filter(has_text="In person")
     for count in (1, 2):
         if count == 2:
@@ -300,7 +301,7 @@ async def book_and_move_from_the_chart(doctor: Visitor, ada: Visitor, cluster: A
 async def check_in_a_walk_in(doctor: Visitor) -> None:
     """An Encounter opens from the chart without a booking, and the worklist has it."""
     page = doctor.page
-    await page.get_by_role("button", name="Book an appointment").click()
+    await choose_in_more(page, "Book an appointment")
     await page.get_by_role("button", name="Check in without an appointment").click()
     await page.locator("cs-walk-in").get_by_label("Reason").fill("A cut finger")
     await page.get_by_role("button", name="Check in", exact=True).click()
