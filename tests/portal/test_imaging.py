@@ -15,6 +15,7 @@ from consilium.cli.demo.roles import imaging
 from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
 from consilium.formats import dates
 from consilium.testkit.synthetic.studies import STOW_TYPE, stow_body, study_uid
+from tests.portal.charts import open_section
 from tests.portal.demo import demo_of, few_people
 
 pytestmark = [
@@ -103,6 +104,7 @@ async def test_a_doctor_and_the_patient_see_and_download_the_same_study(visitor,
         page, patient = visitor.page, demo.network.patients[0]
         await store_lossless_images(demo.network, patient)
         await demo.log_in(visitor, "doctor", f"chart/{patient.account.hex()}")
+        await open_section(page, "documents")
         doctors_files = await view_and_download(visitor, "study-doctor")
         link = page.get_by_role("link", name="Open in your institution's viewer")
         await expect(link).to_have_attribute("href", f"https://viewer.example/?study={study_uid()}")

@@ -140,7 +140,7 @@ async def test_staff_merge_two_patients_and_undo_it(
         index = await export.create(nora, tmp_path / "export")
         assert [(omission.part, omission.subject) for omission in index.omissions] == [("account", retired)]
 
-        await page.get_by_role("link", name="Merge patients").click()
+        await visitor.choose_in_menu("Merge patients")
         await page.get_by_text("Undo this merge").click()
         await page.get_by_label("Why was the merge wrong?").fill("They are twins")
         await page.get_by_role("button", name="Separate the patients").click()

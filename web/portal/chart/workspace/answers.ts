@@ -6,7 +6,7 @@ import { resultFor } from "../../emergency/results.ts";
 import { icon } from "../../parts/icons.ts";
 import { listed, t } from "../../parts/language.js";
 import { isCutOff, outageSinceMs } from "../../parts/outage.ts";
-import "../../parts/refusal.js";
+import { LOGGED_OUT } from "../../parts/refusal.js";
 import "../../records/chart-asking.ts";
 import { LOST } from "../../records/chart-status.ts";
 import type { ClinicianSource } from "../../records/clinician-source.ts";
@@ -14,6 +14,9 @@ import type { ChartContext } from "../context.ts";
 import { clockAt } from "./marks.ts";
 
 export const failureCode = ({ failure }: ClinicianSource): string => (failure as { code?: string } | null)?.code ?? "";
+
+/** Trying again cannot help if the role allows no chart, or if the login has ended. */
+const isFinalRefusal = (source: ClinicianSource): boolean => ["policy.denied", LOGGED_OUT].includes(failureCode(source));
 
 const institutionsOf = ({ source, sourceName }: ChartContext, isConfirmed?: boolean): string[] =>
   distinct(source.records.filter(({ isPatientSupplied, confirmed }) => !isPatientSupplied && confirmed === (isConfirmed ?? confirmed)).map((record) => record.source))
@@ -55,7 +58,7 @@ function remarksOf(context: ChartContext): string[] {
 /** Renders the line. `controls` end it. */
 export function answersLine(context: ChartContext, controls: unknown = nothing): TemplateResult {
   const source = context.source as ClinicianSource;
-  if (failureCode(source) === "policy.denied") return html`<div class="answers"><cs-refusal .error=${source.failure}></cs-refusal></div>`;
+  if (isFinalRefusal(source)) return html`<div class="answers"><cs-refusal .error=${source.failure}></cs-refusal></div>`;
   const warnings = warningsOf(context);
   return html`<div class="answers"><p class=${source.loading || source.isArriving ? "busy" : ""}>
       <strong role="status">${warnings.length ? [icon("caution"), warnings.join(" ")] : nothing}</strong> ${remarksOf(context).join(" ")}</p>
@@ -75,7 +78,7 @@ export function sourcesAndAccess(context: ChartContext): TemplateResult {
   });
   return html`<ul>${counts}</ul>
     <p class="chart-limits">${access === "open" && scope ? t(`request.scope.${scopeKey}`) : nothing} ${t("chart.mayBeIncomplete")}</p>
-    ${failure && failureCode(source) !== "policy.denied" ? html`<details><summary>${t("source.failed.details")}</summary><cs-refusal .error=${failure}></cs-refusal></details>` : nothing}
+    ${failure && !isFinalRefusal(source) ? html`<details><summary>${t("source.failed.details")}</summary><cs-refusal .error=${failure}></cs-refusal></details>` : nothing}
     ${source.rolePurpose ? nothing : html`<cs-chart-asking .source=${source}></cs-chart-asking>`}`;
 }
 
