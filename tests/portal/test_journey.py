@@ -136,6 +136,7 @@ class BrowserJourney:
         await desk.get_by_label("Time").select_option(index=1)
         await press(desk, "Book this time")
         await see(desk, "The appointment is booked for")
+        await press(desk, "Menu")
         await follow(desk, "Appointments")
         await expect(desk.get_by_role("row", name="Maria Alvarez")).to_contain_text("In person")
         await press(desk, "Check in: Maria Alvarez")

@@ -16,7 +16,7 @@ import { clockAt } from "./marks.ts";
 export const failureCode = ({ failure }: ClinicianSource): string => (failure as { code?: string } | null)?.code ?? "";
 
 /** Trying again cannot help if the role allows no chart, or if the login has ended. */
-const isFinalRefusal = (source: ClinicianSource): boolean => ["policy.denied", LOGGED_OUT].includes(failureCode(source));
+const isFinalRefusal = (source: ClinicianSource): boolean => ["policy.denied", ...LOGGED_OUT].includes(failureCode(source));
 
 const institutionsOf = ({ source, sourceName }: ChartContext, isConfirmed?: boolean): string[] =>
   distinct(source.records.filter(({ isPatientSupplied, confirmed }) => !isPatientSupplied && confirmed === (isConfirmed ?? confirmed)).map((record) => record.source))
