@@ -80,9 +80,10 @@ class LedgerReader:
         yield from self._listing(patient, cursor).records.get(compartment, ())
 
     def erasures_of(self, patient: bytes) -> Sequence[bytes]:
-        """Return the ids of the erasures that were requested in a chart, after the snapshot if the chain has one."""
+        """Return the ids of the erasures that were requested in a chart."""
         start = Place(self._store.base, EVENT_INDEX_LAST) if self._store.base else Place(-1, -1)
-        return self._listing(patient, start).erasures
+        earlier_ids = self._index.erasures_of(patient) if self._store.base and self._index else ()
+        return [*earlier_ids, *self._listing(patient, start).erasures]
 
     def _listing(self, patient: bytes, start: Place) -> _Listing:
         """Return a patient's records after `start`, and read only the events that no recent call has read."""

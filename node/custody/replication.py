@@ -20,6 +20,7 @@ from consilium.client.crypto.envelope import HEAD_LENGTH_BYTES, parse_head
 from consilium.client.crypto.record_streams import head_length
 from consilium.consensus.freshness import Newest
 from consilium.contracts.erasure import erasure_types
+from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import (
     records,
@@ -82,7 +83,7 @@ _anchored_decoder: Final = msgspec.msgpack.Decoder(records.Anchored)
 
 
 def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
-    """Index every record in state. This scans the whole state, so use a thread."""
+    """Index every record and erasure in state. This scans the whole state, so use a thread."""
     cursor = b""
     while page := list(chain.state_rows(cursor, STATE_PAGE)):
         cursor = page[-1][0]
@@ -101,6 +102,9 @@ def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
                     )
                 )
         index.follow_state(anchors)
+        erasure_ids = [key[1:] for _, key, _ in page if key[:1] == keys.ERASURE]
+        erasures = ((ERASURES.get(chain.state, erasure_id), erasure_id) for erasure_id in erasure_ids)
+        index.follow_erasures([(erasure.patient, erasure_id) for erasure, erasure_id in erasures if erasure])
 
 
 class FreshnessCheck(Protocol):

@@ -16,6 +16,8 @@ from consilium.storage.height import decode_position
 from consilium.storage.kv import KeyValue, Write
 
 BEFORE_ALL = Place(-1, -1)
+_ERASURES_OF = schema.ANCHORED_IN + b"\xff" * 16
+"""The erasures are listed like the records of a compartment that does not exist."""
 
 
 class AnchoredInState(NamedTuple):
@@ -67,6 +69,16 @@ class AnchorIndex:
         """Yield the ids of a compartment's records that `follow_state` indexed, oldest first."""
         for key, _ in self._store.iterate(schema.ANCHORED_IN + compartment):
             yield key[-16:]
+
+    def follow_erasures(self, erasures: Sequence[tuple[bytes, bytes]]) -> None:
+        """Index (patient, erasure id) pairs from the state of a base snapshot."""
+        self._store.write(
+            [(_ERASURES_OF + patient + erasure_id, b"") for patient, erasure_id in erasures], sync=False
+        )
+
+    def erasures_of(self, patient: bytes) -> list[bytes]:
+        """Return the ids of a patient's erasures that `follow_erasures` indexed."""
+        return [key[-16:] for key, _ in self._store.iterate(_ERASURES_OF + patient)]
 
     def record_of(self, digest: bytes) -> bytes | None:
         """Return the id of the record that anchors an envelope, or None."""

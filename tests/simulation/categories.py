@@ -23,7 +23,7 @@ from consilium.ingest.matching import tables
 from consilium.ingest.review.items import READ_BEFORE_SENSITIVE
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
-from consilium.testkit.simulation.actions import inputs
+from consilium.testkit.simulation.actions import inputs, people
 from consilium.testkit.simulation.workplaces import employ
 from consilium.testkit.synthetic import studies
 from tests.simulation import linked_accounts, orders
@@ -179,6 +179,13 @@ async def a_corrected_order_protects_its_result_and_the_privacy_officer_is_told(
     assert not await region.search("South", patient, "Observation")
     readers = {detail.location for item in region.notices(patient) for detail in item.description.details}
     assert readers == {region.id("South-prescriber")}, readers
+    await people.hire(region.world, "North-officer", "North", "privacy-officer", "audit.auditor")
+    notices = (
+        (await region.world.http("North-officer").get("/apps/audit/accesses")).accepted().json["notices"]
+    )
+    assert [notice["kind"] for notice in notices if region.id(patient) in notice["patients"]] == [
+        READ_BEFORE_SENSITIVE
+    ]
 
     await region.put_order(patient, "Serum test")
     await region.come_to_rest()

@@ -33,6 +33,7 @@ export interface Results {
   total: number;
   flags: Flag[];
   flags_total: number;
+  notices: { id: number; kind: string; time_ms: number; patients: string[]; details: { location: string; reason: string; value: string }[] }[];
   gaps: ("ledger" | "local" | "baseline" | "filling" | "erased")[];
   rules: Record<string, number>;
   names: Record<string, string>;

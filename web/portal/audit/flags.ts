@@ -29,7 +29,7 @@ class FlagsPage extends AuditPage {
 
   #list(): unknown {
     const { flags, flags_total: total, rules } = this.results;
-    return html`${this.searchForm(false)}${this.gaps(flags.length, total)}<h2>${t("audit.flags")}</h2>
+    return html`${this.#notices()}${this.searchForm(false)}${this.gaps(flags.length, total)}<h2>${t("audit.flags")}</h2>
       ${worklist<Flag>({
         name: "flags", caption: t("audit.flags"), empty: t("audit.noFlags"), rows: flags, key: pathOf, href: (row) => `#/flags/${pathOf(row)}`,
         columns: [
@@ -44,6 +44,15 @@ class FlagsPage extends AuditPage {
       })}
       <h2>${t("audit.rules")}</h2>
       <dl class="audit-rules">${RULES.map((rule) => html`<dt>${t(`audit.rule.${rule}`)}</dt><dd>${t(`audit.ruleText.${rule}`, rules)}</dd>`)}</dl>`;
+  }
+
+  #notices(): unknown {
+    const { notices } = this.results;
+    return notices.length ? html`<h2>${t("audit.notices")}</h2><p class="soft">${t("audit.notices.close")}</p>
+      <ul class="rows">${notices.map(({ id, kind, time_ms: timeMs, patients, details }) => html`<li>
+        <p><b>${t(`audit.notice.${kind}`)}</b> <span class="soft">${t("audit.notice.number", { id: String(id) })}, ${formatTime(timeMs)}</span></p>
+        <p>${patients.map((patient) => this.patientText(patient)).join(", ")}</p>
+        <ul>${details.map(({ location, reason, value }) => html`<li dir="auto">${this.names[location] ?? location} ${reason} ${value}</li>`)}</ul></li>`)}</ul>` : nothing;
   }
 
   #detail(flag: Flag): unknown {

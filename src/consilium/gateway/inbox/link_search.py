@@ -69,7 +69,7 @@ def queue_backlog(database: Database, clock_ms: Callable[[], int]) -> None:
 def is_finished(database: Database, account: bytes) -> bool:
     """Return whether an account has been searched."""
     with database.read() as transaction:
-        return bool(transaction.rows_of(SEARCHES, account))
+        return next(transaction.rows_of(SEARCHES, account), None) is not None
 
 
 def finish(database: Database, account: bytes) -> None:

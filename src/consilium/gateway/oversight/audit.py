@@ -23,7 +23,7 @@ from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.applications.context import RouteContext
 from consilium.gateway.core import request_facts
-from consilium.gateway.oversight import access_search, accesses, audit_export, flag_reviews
+from consilium.gateway.oversight import access_search, accesses, audit_export, flag_reviews, privacy_notices
 from consilium.gateway.oversight.access_indexer import AccessIndexer
 from consilium.gateway.oversight.access_search import Matches, Person, whole_utc_days
 from consilium.gateway.oversight.accesses import Access, Part
@@ -130,6 +130,7 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
         "total": matches.total,
         "flags": await _with_reviews(context, matches.flags),
         "flags_total": matches.flags_total,
+        "notices": await database.query(privacy_notices.open_notices, database),
         "gaps": gaps,
         "rules": {**msgspec.structs.asdict(context.settings), "baseline_days": BASELINE_DAYS},
         "names": names,

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from consilium.contracts.erasure.erasure_types import Erasure
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import records
 from consilium.ledger import codec
@@ -83,6 +84,29 @@ def test_records_from_the_snapshot_are_listed_before_those_from_events() -> None
     assert found == [some("early"), some("late"), some("newest")]
     assert list(reader.records_in(PATIENT, OTHER)) == [some("elsewhere")]
     assert index.record_of(some("envelope of late", 32)) == some("late")
+
+
+def test_a_move_before_the_snapshot_is_known() -> None:
+    chain: Any = Chain()
+    erasure = Erasure(
+        PATIENT,
+        some("author"),
+        [some("late")],
+        None,
+        None,
+        "recorded-in-error",
+        "pending",
+        1,
+        2,
+        None,
+        [],
+        [],
+        [],
+    )
+    chain.state.values[keys.ERASURE + some("erasure")] = codec.encode(erasure)
+    follow_state(chain, index := AnchorIndex(MemoryKV()))
+    reader = LedgerReader(chain, index)
+    assert (reader.erasures_of(PATIENT), reader.erasures_of(some("stranger"))) == ([some("erasure")], [])
 
 
 def test_listing_records_after_a_snapshot_is_refused_without_an_index() -> None:

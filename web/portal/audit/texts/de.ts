@@ -48,6 +48,12 @@ export default {
   "audit.named": "Gefundene Namen: {count} von {total}.",
 
   "audit.flags": "Hinweise",
+  "audit.notices": "Zu bewertende Offenlegungen",
+  "audit.notices.close": "Bitten Sie nach Ihrer Bewertung eine prüfende Person, den Vorgang in der Prüfliste zu schließen.",
+  "audit.notice.number": "Vorgang {id}",
+  "audit.notice.read-before-sensitive": "Einträge wurden gelesen, bevor sie als sensibel eingestuft wurden",
+  "audit.notice.read-after-restriction": "Einträge wurden nach einer Sperre oder Löschung gelesen",
+  "audit.notice.link-undone": "Die Akten zweier Patienten wurden irrtümlich verknüpft",
   "audit.flagged": "Auffällig",
   "audit.unflagged": "Unauffällig",
   "audit.allFlags": "Alle Hinweise",

@@ -48,6 +48,12 @@ export default {
   "audit.named": "Names found: {count} of {total}.",
 
   "audit.flags": "Flags",
+  "audit.notices": "Disclosures to assess",
+  "audit.notices.close": "After your assessment, ask a reviewer to close the item in the review queue.",
+  "audit.notice.number": "Item {id}",
+  "audit.notice.read-before-sensitive": "Records were read before they became sensitive",
+  "audit.notice.read-after-restriction": "Records were read after a block or an erasure",
+  "audit.notice.link-undone": "Two patients' records were linked by mistake",
   "audit.flagged": "Flagged",
   "audit.unflagged": "Not flagged",
   "audit.allFlags": "All flags",
