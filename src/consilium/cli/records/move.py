@@ -157,6 +157,7 @@ def moved_value(move_result: Moved) -> dict[str, Any]:
         "outcome": move_result.erasure.outcome,
         "contestable_until_ms": None if move_result.is_done else move_result.erasure.due_ms,
         "read_by": [_read_value(access) for access in move_result.read_by],
+        "left": [part_id.hex() for part_id in move_result.left],
     }
 
 
@@ -179,11 +180,14 @@ def describe_move(move_result: Moved) -> list[Any]:
         summary += "which is erased"
     elif move_result.erasure.outcome == "pending":
         summary += (
-            "which is still readable: the patient may contest its erasure until "
+            "which is not erased yet: the patient may contest its erasure until "
             f"{when(move_result.erasure.due_ms)}; then run this command again"
         )
     else:
         summary += f"which is not erased: {move_result.erasure.outcome}"
+    if move_result.left:
+        part_ids = ", ".join(part_id.hex() for part_id in move_result.left)
+        summary += f". Its original message or a shared part stayed where it was, so move or erase that too: {part_ids}"
     if not move_result.read_by:
         return [summary, "No reader had access to the old record."]
     rows = [

@@ -65,7 +65,8 @@ class Moved:
     `erasure` is the verdict on the old record. It is `pending` if only the author requested it: the patient can
     contest it until `due_ms`, and only she and the author can read the old record. Repeating the move after that
     time, or at any time with the patient's wallet, carries out the erasure. `read_by` lists who was allowed to
-    read the old record, oldest first.
+    read the old record, oldest first. `left` lists the parts that stayed where they were, such as an HL7 v2 message
+    that also has other results. Only the call that makes the copy finds them.
     """
 
     old: bytes
@@ -73,6 +74,7 @@ class Moved:
     patient: bytes
     erasure: erasure_types.ErasureVerdict
     read_by: tuple[ReadBy, ...]
+    left: tuple[bytes, ...] = ()
 
     @property
     def is_done(self) -> bool:
@@ -101,6 +103,7 @@ async def move(
     """Re-encrypt a record to other categories or another account, and erase the original with its earlier versions.
 
     Its own results and files follow it to another account, or from the general category to a sensitive one.
+    With both wallets, so does an HL7 v2 or C-CDA original that has no other record.
     Calling it again resumes after an interruption. A record that has been corrected cannot be moved.
 
     Args:
@@ -159,6 +162,7 @@ async def move(
             "corrections.outdated",
             f"record {version.later.hex()} has replaced this record; move that one instead",
         )
+    left_ids: list[bytes] = []
     if replacement is None:
         if original.is_erased:
             raise Refused("erasure.erased", record.hex())
@@ -167,9 +171,11 @@ async def move(
         await _require_no_hold(session, original)
         decrypted_record = await _open(session, original, wallet, custodians)
         is_relabelled = target_patient == original.patient
-        for part_id in await _parts_to_move(
-            session, original, decrypted_record, wallet, codes if is_relabelled else None
-        ):
+        has_wallets = wallet is not None and isinstance(to, Wallet)
+        part_ids, left_ids = await _parts_to_move(
+            session, original, decrypted_record, wallet, codes if is_relabelled else None, has_wallets
+        )
+        for part_id in part_ids:
             part_classes = codes if is_relabelled else None
             await move(
                 session, part_id, part_classes, wallet=wallet, to=to, custodians=custodians, vaults=vaults
@@ -215,7 +221,9 @@ async def move(
             f"this record was already moved to record {new_id.hex()}; move that one instead",
         )
     erasure_verdict = await _erase(session, original, wallet)
-    return Moved(record, new_id, target_patient, erasure_verdict, await read_by(session, record))
+    return Moved(
+        record, new_id, target_patient, erasure_verdict, await read_by(session, record), tuple(left_ids)
+    )
 
 
 def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
@@ -308,23 +316,25 @@ async def _parts_to_move(
     record: Opened,
     wallet: Wallet | None,
     new_classes: Sequence[int] | None,
-) -> list[bytes]:
-    """Return the results and files that follow a record. Without `new_classes`, it moves to another account.
+    has_wallets: bool,
+) -> tuple[list[bytes], list[bytes]]:
+    """Return the parts that follow a record, and those that stay. Without `new_classes`, it moves to another account.
 
-    A part keeps its category if it is sensitive already, so no move lowers a part's protection.
+    A part keeps its category if it is sensitive already, so no move lowers a part's protection. An original is
+    restricted, so moving it needs the wallets of both accounts.
     """
     links = links_of(record.header.fields, record.payload)
-    if not (links.results or links.attachments) or (
-        new_classes is not None and set(new_classes) == {GENERAL}
+    if new_classes is not None and (
+        set(new_classes) == {GENERAL} or not (links.results or links.attachments)
     ):
-        return []
+        return [], []
     reader = (
         session
         if wallet is None or original.record.author == session.identity
         else as_patient(session, wallet)
     )
     family = await family_of(reader, original.patient, [original.identifier])
-    taken_ids = family.select("move" if new_classes is None else "relabel").taken
+    selection = family.select("move" if new_classes is None else "relabel")
     general_id, _, _ = await recording.general_compartment(session, original.patient)
     chart = family.chart
     # Only the record's direct parts are listed, because each of them takes its own.
@@ -333,12 +343,19 @@ async def _parts_to_move(
         for name in (*links.results, *links.attachments)
         for target_id in chart.targets(original.identifier, name)
     )
-    return sorted(
+    movable_ids = ((family.results | family.files) & direct_ids) | (
+        family.originals if has_wallets else frozenset()
+    )
+    moved_ids = {
         part_id
-        for part_id in taken_ids & (family.results | family.files) & direct_ids
-        if chart.lines[part_id].later is None
+        for part_id in selection.taken & movable_ids
         if new_classes is None
         or (chart.lines[part_id].compartment == general_id == original.record.compartment)
+    }
+    left_ids = (selection.left | family.originals) - moved_ids
+    return (
+        sorted(part_id for part_id in moved_ids if chart.lines[part_id].later is None),
+        sorted(part_id for part_id in left_ids if chart.lines[part_id].later is None),
     )
 
 
