@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -30,4 +31,4 @@ async def sign(page: Page, wallet: Wallet, folder: Path) -> None:
     file.write_bytes(wallet.sealed(PASSPHRASE, CHEAP))
     await page.get_by_label("The wallet file").set_input_files(file)
     await page.get_by_label("Its passphrase").fill(PASSPHRASE)
-    await page.get_by_role("button", name="Sign").click()
+    await page.get_by_role("button", name=re.compile("^Sign")).click()
