@@ -150,6 +150,13 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
                 [critical, *others],
                 None,
             )
+            for patient_id, expected_items in (
+                (critical["patient"]["id"], [critical, *others]),
+                ("0" * 32, []),
+            ):
+                assert (await doctor.get(f"/staff/inbox?patient={patient_id}")).json[
+                    "items"
+                ] == expected_items
             await expect(partner)
             assert (await partner.get(f"/staff/inbox/{critical['id']}")).status == 404
             await acknowledge(doctor, critical, *others)

@@ -91,7 +91,7 @@ class AdmissionPath:
         await self._open("refer")
         for language in ("de", "en"):
             await page.locator("footer select").select_option(language)
-            await expect(page.locator("#tab-results")).to_have_text(
+            await expect(page.locator("#tab-results")).to_have_accessible_name(
                 "Befunde" if language == "de" else "Results"
             )
             await check_banner(self._visitor, f"demo-chart-admitted-{language}", "St. Anna, s")

@@ -119,7 +119,7 @@ class GuidedPath:
         ):  # one from each hospital
             await self._browser.find(in_main(record))
         await self._browser.click("//*[@id='tab-results']")
-        await self._browser.click("//select[@aria-label='Period']/option[@value='all']")
+        await self._browser.choose("//select[@aria-label='Period']/option[@value='all']")
         await self._browser.find("//tr[th[contains(., 'A1c')]][contains(., '8.9')][contains(., '6.8')]")
         await self._browser.find("//cs-results-page//canvas")
 

@@ -12,7 +12,9 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from pathlib import Path
+from struct import iter_unpack
 from typing import Final
 from urllib.request import urlopen
 
@@ -101,6 +103,12 @@ def save(page: Page, name: str, *selectors: str) -> None:
     screenshot = Image.open(io.BytesIO(page.screenshot())).convert("RGB")
     # Unlike the default method, this one keeps rare colours, such as the red of an allergy.
     palette_image = screenshot.quantize(COLOURS, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE)
+    # The method may also tint a large area, so each palette entry takes the most frequent of its colours.
+    palette = palette_image.getpalette() or []
+    pixels = Counter(zip(palette_image.tobytes(), iter_unpack("BBB", screenshot.tobytes()), strict=True))
+    for (index, colour), _ in reversed(pixels.most_common()):
+        palette[3 * index : 3 * index + 3] = colour
+    palette_image.putpalette(palette)
     palette_image.save(PICTURES / f"{name}.png", optimize=True)
     page.close()
 

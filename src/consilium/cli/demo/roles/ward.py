@@ -56,24 +56,37 @@ async def seed(demo: DemoNetwork) -> None:
 
 
 async def run(demo: ApplicationView) -> None:
-    """Register the patients, and send their records."""
-    doctor_id = demo.staff("doctor").wallet.identity
-    patient = await _register(demo, OLD_PATIENT, FIRST_RECORD_NUMBER)
-    now = datetime.fromtimestamp(patient.session.clock_ms / 1000).astimezone()
-    until_ms = patient.session.clock_ms + CONSENT_MS
-    for site in ward_records.SITES:
-        await consent.grant(patient.session, demo.session(site).identity, ["TREAT"], not_after_ms=until_ms)
+    """Send the old patient's records, record her agreement to sharing, and then fill the inbox."""
+    patient = await admit_old_patient(demo)
     hospital = demo.institutions[DemoSite.HOSPITAL]
     await hospital.employ(CLERK, ["recovery.receptionist"])
-    await demo.request("doctor", "PUT", f"/staff/following/{patient.account.hex()}", {})
-    for site, feed in ward_records.old_patients_feeds(patient.account, doctor_id, now).items():
-        await demo.institutions[site].send(feed.bundle())
     form = {"form": secrets.token_hex(16), "decision": "agreed", "evidence": "signed"}
     await hospital.client(CLERK).request("POST", f"/staff/sharing/{patient.account.hex()}/choice", form)
     for record_number, (person, test, values) in enumerate(INBOX_PATIENTS, FIRST_RECORD_NUMBER + 1):
-        account = (await _register(demo, person, record_number)).account
-        feed = ward_records.inbox_feed(account, doctor_id, now, test, values)
+        patient = await _register(demo, person, record_number)
+        feed = ward_records.inbox_feed(
+            patient.account, demo.staff("doctor").wallet.identity, _now(patient), test, values
+        )
         await hospital.send(feed.bundle())
+
+
+async def admit_old_patient(demo: ApplicationView) -> DemoPatient:
+    """Register the old patient with the doctor, and let each of her hospitals send its records."""
+    patient = await _register(demo, OLD_PATIENT, FIRST_RECORD_NUMBER)
+    until_ms = patient.session.clock_ms + CONSENT_MS
+    for site in ward_records.SITES:
+        await consent.grant(patient.session, demo.session(site).identity, ["TREAT"], not_after_ms=until_ms)
+    await demo.request("doctor", "PUT", f"/staff/following/{patient.account.hex()}", {})
+    feeds = ward_records.old_patients_feeds(
+        patient.account, demo.staff("doctor").wallet.identity, _now(patient)
+    )
+    for site, feed in feeds.items():
+        await demo.institutions[site].send(feed.bundle())
+    return patient
+
+
+def _now(patient: DemoPatient) -> datetime:
+    return datetime.fromtimestamp(patient.session.clock_ms / 1000).astimezone()
 
 
 async def _register(demo: ApplicationView, person: Person, record_number: int) -> DemoPatient:
