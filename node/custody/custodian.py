@@ -62,7 +62,7 @@ from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.release_page import Page, PermittedRecord, decode_position, encode_position
-from consilium.node.custody.replaced_records import ReplacedRecords
+from consilium.node.custody.replaced_records import ReplacedRecords, later_version
 from consilium.node.custody.withheld_parts import Described, WithheldParts
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import WALLET, StagedShare
@@ -766,7 +766,11 @@ class Custodian:
             for compartment in account.compartments if account else ():
                 record_ids += self._ledger.records_in(verdict.patient, compartment)
         owners = self._withheld_parts.of(
-            verdict.patient, record_ids, partial(self._describe, state), withholding_conditions
+            verdict.patient,
+            record_ids,
+            partial(self._describe, state),
+            withholding_conditions,
+            partial(later_version, state),
         )
         return _OwedConditions(conditions_by_digest, owners)
 

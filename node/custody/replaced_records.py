@@ -30,6 +30,12 @@ class ChartListings(Protocol):
     def erasures_of(self, patient: bytes) -> Iterable[bytes]: ...
 
 
+def later_version(state: StateReader, record_id: bytes) -> bytes | None:
+    """Return the id of the version that has replaced a record, if there is one."""
+    version = VERSIONS.get(state, record_id)
+    return None if version is None else version.later or next_chain(state, record_id, ())
+
+
 class ReplacedRecords:
     """Checks the records of one verdict. Methods block, and a current record costs two lookups."""
 

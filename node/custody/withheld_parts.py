@@ -41,6 +41,7 @@ class WithheldParts:
         record_ids: Iterable[bytes],
         describe: Callable[[bytes], Described | None],
         conditions: list[Condition],
+        later_version: Callable[[bytes], bytes | None],
     ) -> dict[bytes, RecordFacts]:
         """Return `owners_of_parts` for a chart. `describe` returns None if a record's header is not available."""
         with self._lock:
@@ -52,13 +53,18 @@ class WithheldParts:
         }
         with self._lock:
             self._charts[patient] = chart
-        return owners_of_parts(chart, conditions)
+        return owners_of_parts(chart, conditions, later_version)
 
 
 def owners_of_parts(
-    chart: Mapping[bytes, Described], conditions: list[Condition]
+    chart: Mapping[bytes, Described],
+    conditions: list[Condition],
+    later_version: Callable[[bytes], bytes | None],
 ) -> dict[bytes, RecordFacts]:
-    """Map each record that is withheld, or is a part of one, to the facts of the withheld record."""
+    """Map each record that is withheld, or is a part of one, to the facts of the withheld record.
+
+    `later_version` reads the ledger, because a correction that came by another way can have other names.
+    """
     ids_by_link: defaultdict[tuple[bytes, bytes], list[bytes]] = defaultdict(list)
     for record_id, described in chart.items():
         for link in _links_to(record_id, described):
@@ -70,12 +76,14 @@ def owners_of_parts(
     }
     unvisited = list(owners)
     while unvisited:
-        described = chart[record_id := unvisited.pop()]
-        for link in _links_from(described):
-            for part_id in ids_by_link.pop((described.facts.institution, link), ()):
-                if part_id not in owners:
-                    owners[part_id] = owners[record_id]
-                    unvisited.append(part_id)
+        part_ids = [later_version(record_id := unvisited.pop())]
+        if (header := chart.get(record_id)) is not None:
+            for link in _links_from(header):
+                part_ids += ids_by_link.pop((header.facts.institution, link), ())
+        for part_id in part_ids:
+            if part_id is not None and part_id not in owners:
+                owners[part_id] = owners[record_id]
+                unvisited.append(part_id)
     return owners
 
 

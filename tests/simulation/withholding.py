@@ -180,6 +180,23 @@ async def parts_that_arrive_later_are_withheld_too(world):
     assert await chart.shared_markers() >= {"corrected", "added", "letter", "secondfile"}
 
 
+async def a_correction_by_another_way_stays_withheld(world):
+    chart, staff = await Chart.enrol(world), world.http("North-writer")
+    await chart.report("F1", "mark-first", collected=chart.time(1))
+    first = await chart.record("Observation", "mark-first")
+    await chart.apply(await sdk.withholding.plan_records(chart.session, [first.record]))
+    headers = {"Content-Type": "application/merge-patch+json"}
+    (await staff.get(f"/fhir/Observation?patient={chart.account.hex()}")).accepted()
+    change = {"valueString": "mark-corrected"}
+    (await staff.request("PATCH", f"/fhir/Observation/{first.record.hex()}", change, headers)).accepted()
+    await world.network.pause(4)
+    assert await chart.shared_markers() == set()
+    corrected = await chart.record("Observation", "mark-corrected")
+    assert corrected.record in (await sdk.withholding.plan_missing_parts(chart.session)).kept
+    await chart.apply(await sdk.withholding.plan_sharing(chart.session, [corrected.record]))
+    assert await chart.shared_markers() == {"first", "corrected"}
+
+
 async def a_denial_from_an_earlier_release_gets_its_parts(world):
     chart = await Chart.enrol(world)
     with patch("consilium.ingest.payloads.with_part_tags", lambda header, resource: header):
@@ -302,6 +319,7 @@ ACTIVE_ALLERGY = {
 SCENARIOS = (
     a_result_takes_its_message_and_leaves_the_other_results,
     parts_that_arrive_later_are_withheld_too,
+    a_correction_by_another_way_stays_withheld,
     a_denial_from_an_earlier_release_gets_its_parts,
     forty_separate_choices_can_each_be_undone,
     a_shared_file_stays_withheld_until_both_letters_are_shared,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consilium.client import continuations
 from consilium.client.content_ids import listing_id
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.crypto.records import open_as_author
@@ -12,9 +11,9 @@ from consilium.client.operations.charts.record_links import ChartLinks, Links, l
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
-from consilium.contracts.writing.corrections import VERSIONS
 from consilium.ledger.errors import Refused
 from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.custody.replaced_records import later_version
 from consilium.runtime.transient_errors import is_outage
 from consilium.storage.chain import ChainStore
 from consilium.storage.vault.anchors import AnchorIndex
@@ -36,12 +35,6 @@ class OwnCharts:
             for record_id in self._ledger.records_in(patient, compartment):
                 record, is_erased = records.known_record(state, record_id)
                 if record is not None:
-                    version = VERSIONS.get(state, record_id)
-                    later_id = (
-                        None
-                        if version is None
-                        else version.later or continuations.next_chain(state, record_id, ())
-                    )
                     place = (record.compartment, record.bundle, 0, 0, record.author, record.anchored_ms, b"")
                     lines.append(
                         RecordLine(
@@ -49,7 +42,7 @@ class OwnCharts:
                             *place,
                             not is_erased,
                             is_erased,
-                            later=later_id,
+                            later=later_version(state, record_id),
                             also=tuple(record.also),
                         )
                     )

@@ -66,16 +66,18 @@ export function naming(names: Iterable<Name>): Condition[] {
     inParts(pairs.filter((pair) => pair[0] === author).map(([, tag]) => tag), TAGS_MAX).map((instances) => ({ instances, institutions: [author] })));
 }
 
-/** Returns the records that a denial with these conditions applies to. A custodian also denies a record whose references were cut. */
+/** Returns the records that a denial with these conditions applies to, and their later versions. A custodian also denies a record whose references were cut. */
 export function selectedBy(chart: ChartLinks, conditions: Condition[]): string[] {
   const listedNames = new Set(conditions.flatMap(namesIn));
   const rules = conditions.map((condition) => ({ ...condition, stays: new Set(staysIn(condition)) })).filter(({ stays }) => stays.size);
-  return [...chart.links.keys()].filter((id) => {
+  const selectedIds = new Set([...chart.links.keys()].filter((id) => {
     const [names, header] = [namesOf(chart, id), headerOf(chart, id)];
     return names.some((name) => listedNames.has(name)) || rules.some(({ stays, institutions, resource_types: types }) =>
       institutions!.includes(chart.line(id).author) && (types?.includes(header.resource_type) ?? true) &&
       (header.is_cut || [...names, ...relatedNames(chart, id)].some((name) => stays.has(name))));
-  });
+  }));
+  for (const id of selectedIds) if (chart.lines.has(chart.line(id).later ?? "")) selectedIds.add(chart.line(id).later!);
+  return [...selectedIds].filter((id) => chart.links.has(id));
 }
 
 const asDenials = (conditions: Condition[]): Denial[] =>

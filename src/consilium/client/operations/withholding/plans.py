@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from consilium.client.continuations import chain_from
 from consilium.client.operations.charts.family import Family
 from consilium.client.operations.charts.record_links import ChartLinks
 from consilium.client.operations.consent.withholding_conditions import (
@@ -140,15 +141,19 @@ def for_sharing(chart: ChartLinks, record_ids: Collection[bytes], denials: Mappi
 
 
 def selected(chart: ChartLinks, conditions: Sequence[Condition]) -> set[bytes]:
-    """Return the records that a denial with these conditions applies to."""
+    """Return the records that a denial with these conditions applies to, and their later versions."""
     names = {name for condition in conditions for name in names_in(condition)}
     rules = [condition for condition in conditions if not names_in(condition)]
-    return {
+    record_ids = [
         record_id
         for record_id, facts in stays.facts_in(chart).items()
         if any((facts.institution, name) in names for name in facts.instances)
         or any(meets(rule, facts) for rule in rules)
-    }
+    ]
+    later_ids = {record_id: line.later for record_id, line in chart.lines.items() if line.later}
+    return {
+        version for record_id in record_ids for version in chain_from(record_id, later_ids)
+    } & chart.links.keys()
 
 
 def _names_of(chart: ChartLinks, record_ids: Collection[bytes]) -> list[Name]:
