@@ -209,6 +209,7 @@ class Institution:
                 state=lambda: store.state,
                 vault=self.custody.own_vault,
                 clock=resources.clock,
+                is_withheld=self.custody.is_withheld,
             )
             self._committer = ReadingsCommitter(
                 read_service=self.own_records,

@@ -116,6 +116,7 @@ class Custody:
         self._freshness = freshness
         self.lost_erasures = lost_erasures
         attestations, withheld_parts = PendingErasures(stores.index), WithheldParts(chain, stores.index)
+        self.is_withheld = withheld_parts.is_withheld
         self._completion = None
         if wallet is not None and submitter is not None:
             own_charts = OwnCharts(wallet, chain, anchors, stores.vault)

@@ -8,8 +8,9 @@ from playwright.async_api import expect
 from consilium import sdk
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.network.history import records_of
-from consilium.client.operations.records.records import Payload, import_records
+from consilium.client.operations.records.records import Payload, enrol, import_records
 from consilium.client.session import new_id
+from consilium.client.wallet import Wallet
 from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.registry import operation
 from consilium.ingest.readers.original import original_document
@@ -65,3 +66,24 @@ async def test_a_patient_erases_a_result_with_its_message_and_what_an_old_client
     await expect(page.get_by_text("One part of the entry remains")).to_have_count(0)
     lines = await records_of(ada.rpc, ada.identity)
     assert [line.record for line in lines if line.visible] == [urate.record]
+
+
+async def test_a_patient_is_warned_of_her_emergency_summary_and_withdraws_it(one_node, visitor):
+    page, ada, hospital = visitor.page, one_node.patient, one_node.session(0)
+    ferritin, *_ = payloads = message_with("Ferritin")
+    await import_records(hospital, ada.identity, payloads, vaults=one_node.clients)
+    holders = [Wallet.create(name, "practitioner") for name in ("dora", "sam")]
+    for holder in holders:
+        await enrol(hospital, "practitioner", holder)
+    await sdk.summaries.make_key(hospital, [holder.identity for holder in holders])
+    await sdk.summaries.place(ada, hospital.identity, b'{"text": "Ferritin"}', one_node.clients[0])
+
+    await visitor.log_in(one_node, ada.wallet, f"erase/{ferritin.record.hex()}")
+    await page.get_by_role("button", name="Erase this entry").click()
+    await expect(page.get_by_role("dialog")).to_contain_text("An emergency summary stays as it is")
+    await page.get_by_label("Also withdraw the emergency summary").check()
+    await page.get_by_label("I understand").check()
+    await page.get_by_role("button", name="Erase it for ever").click()
+    await page.get_by_text("Erased: no one can open it any more").wait_for()
+    await one_node.wait_level()
+    assert await sdk.erasure.summary_holders(ada, ada.identity) == []

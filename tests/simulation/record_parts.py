@@ -17,6 +17,7 @@ from consilium.client.operations.consent import representation
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import records
 from consilium.client.session import new_id
+from consilium.client.wallet.file import save
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.registry import operation
@@ -197,6 +198,17 @@ async def a_contest_keeps_the_rest(region):
     assert "SCAN" in await region.south_reads(cai)
 
 
+async def the_erasure_of_an_account_names_the_contact_details_that_stay(region):
+    ivy, north = await region.patient("Ivy"), region.world.institution("North")
+    wallet_file, passphrase_file = north.folder / "ivy.wallet", north.folder / "ivy.passphrase"
+    passphrase_file.write_text(passphrase := "a simulated patient's passphrase")
+    passphrase_file.chmod(0o600)
+    save(region.world.wallets[ivy], wallet_file, passphrase)
+    options = "--wallet", str(wallet_file), "--passphrase-file", str(passphrase_file)
+    result = await north.command("erasure", "request", "--basis", "objected", "--yes", *options)
+    assert "at a clinic without a validator" in result["unlinked"]["visit"]
+
+
 async def waiting_erasures_end_without_a_second_request(region):
     """The scenarios that need the contest period share one jump in time."""
     dora, eva, fay, gil = [await region.patient(name) for name in ("Dora", "Eva", "Fay", "Gil")]
@@ -271,6 +283,7 @@ SCENARIOS = (
     a_category_is_erased_with_its_originals,
     a_repeated_request_erases_what_an_old_client_left,
     a_contest_keeps_the_rest,
+    the_erasure_of_an_account_names_the_contact_details_that_stay,
     waiting_erasures_end_without_a_second_request,
 )
 

@@ -29,6 +29,7 @@ from consilium.client.rpc.local_access_log import (
     look_digest,
 )
 from consilium.client.rpc.readings import (
+    ERASED_PART,
     HIDDEN_OVERRIDE,
     OwnPageValue,
     OwnRecordValue,
@@ -112,7 +113,10 @@ class LocalReadService:
         state: Callable[[], StateReader],
         vault: Envelopes,
         clock: NodeClock,
+        is_withheld: Callable[[StateReader, bytes, bytes], bool] = lambda state, record_id, reader: False,
     ) -> None:
+        """`is_withheld` returns whether a record is the remainder of an erased one, as for a custodian."""
+        self._is_withheld = is_withheld
         self.log = log
         self.wallet = wallet
         self._chain_id = chain_id
@@ -379,6 +383,8 @@ class LocalReadService:
             raise Refused("readings.not_recorded_here", record_id.hex())
         if record.envelope == tombstones.BLANK or tombstones.covered(state, patient, record):
             raise Refused("erasure.erased", record_id.hex())
+        if self._is_withheld(state, record_id, self.institution):
+            raise Refused("readings.denied", ERASED_PART)
         if not denied_ids.isdisjoint((record.compartment, *record.also)):
             raise Refused("readings.denied", patient.hex())
         return record

@@ -18,6 +18,7 @@ import { removeSummary } from "../offline/storage.ts";
 import { Page } from "../parts/page.js";
 import { sign } from "../parts/sign.js";
 import { calledHere } from "../parts/whose.js";
+import { summariesWarning, summaryHolders, withdrawSummaries } from "../records/emergency-summaries.ts";
 import { partsNotice } from "../records/parts-notice.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import { summariseErasure } from "./erasure-summary.ts";
@@ -49,11 +50,14 @@ class ErasePage extends Page {
     this.needsKey = false;
     /** The chart's records that are not erased. @type {Set<string>} */
     this.livingIds = new Set();
+    /** The institutions that store an emergency summary. @type {string[]} */
+    this.summaryHolders = [];
   }
 
   async load() {
     this.past = await erasures(this.session, this.patient);
     if (this.past.length) this.livingIds = await livingIdsOf(this.session, this.patient);
+    this.summaryHolders = await summaryHolders(this.session, this.patient);
     this.needsKey = this.isOwn && (await erasedKeys(this.session)).length > 0;
     const requesters = this.past.filter(({ outcome }) => outcome === "contested").map((erasure) => erasure.requested_by);
     const identities = await Promise.all(requesters.map((id) => this.session.state("identity", id)));
@@ -106,16 +110,18 @@ class ErasePage extends Page {
     const parts = plan ? partsNotice(plan.family, "erase", (id) => this.context?.chart.entry(id)?.title) : nothing;
     const means = [...(waits ? ["waits"] : []), "closed", scope, ...(scope === "all" && this.isOwn ? ["booking"] : []), "holders", "kept", "read", "copy"];
     const linked = scope === "all" ? await linkedAccountsWarning(this.session, this.patient, "erase") : nothing;
+    const summaries = scope === "all" && this.isOwn ? nothing : summariesWarning(this.session, this.summaryHolders);
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(waits ? "erase.yes.request" : scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
       shows: html`${whose}${scope === "one" ? html`<p><b>${this.entry.title}</b></p>` : nothing}
-        ${parts}${linked}<p>${t("erase.sure")}</p>
+        ${parts}${summaries}${linked}<p>${t("erase.sure")}</p>
         <ul>${means.map((one) => html`<li>${about(this.isOwn, `erase.means.${one}`)}</li>`)}</ul>
         <label>${t("erase.why")} <select name="basis">${REASONS.map((one) => html`<option value=${one}>${t(`erase.why.${one}`)}</option>`)}</select></label>
         <label class="check"><input type="checkbox" required> ${t("erase.understood")}</label>`,
       act: async (given) => {
         // Who speaks for somebody decides about what is not sensitive.
         const compartment = what.records || this.isOwn ? undefined : await generalOf(this.session, this.patient);
+        await withdrawSummaries(this.session, this.patient, given);
         const result = await erase(this.session, { ...what, plan, compartment, patient: this.patient, basis: given.get("basis") });
         results.set(result.erasure, result);
       },

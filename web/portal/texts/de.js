@@ -174,6 +174,8 @@ export default {
   "erase.one.button": "Diesen Eintrag löschen …",
   "erase.one.how": "Um einen einzelnen Eintrag löschen zu lassen, öffnen Sie ihn in „Meine Akte“ und wählen Sie „Löschen lassen“.",
   "erase.one.to": "Zu meiner Akte",
+  "erase.summary": "Eine Notfallzusammenfassung bleibt unverändert und kann erwähnen, was Sie löschen. Wenn Sie sie zurückziehen, können Ärztinnen und Ärzte sie bei einem Netzausfall nicht lesen.",
+  "erase.summary.withdraw": "Auch die Notfallzusammenfassung zurückziehen bei",
   "erase.fileKept": "Eine angehängte Datei bleibt erhalten, weil ein anderer Eintrag sie braucht oder brauchen könnte. Um sie zu entfernen, löschen Sie die Einträge, die sie noch zeigen.",
   "erase.fileUnknown": "Der Eintrag war nicht vollständig lesbar. Falls er eine eigene Datei hatte, steht sie noch bei den Dokumenten.",
   "erase.gone": "Dieser Eintrag steht nicht in Ihrer Akte. Vielleicht ist er schon gelöscht.",

@@ -174,6 +174,8 @@ export default {
   "erase.one.button": "Erase this entry …",
   "erase.one.how": "To have a single entry erased, open it in “My records” and choose “Have it erased”.",
   "erase.one.to": "Go to my records",
+  "erase.summary": "An emergency summary stays as it is, and may mention what you erase. If you withdraw it, doctors cannot read it during a network outage.",
+  "erase.summary.withdraw": "Also withdraw the emergency summary at",
   "erase.fileKept": "An attached file stays, because another entry needs it or may need it. To remove the file, erase the entries that still show it.",
   "erase.fileUnknown": "The entry could not be read completely. If it had a separate file, that file is still among the documents.",
   "erase.gone": "This entry is not among your records. It may be erased already.",

@@ -19,6 +19,8 @@ DENIED: Final = "readings.denied"
 """The error for a record that the patient has denied to the reader. It does not block the others either."""
 HIDDEN_OVERRIDE: Final = "the record is about other records that the reader may not read"
 """The detail of that error for the override of a sensitive alert. A chart without such a record is complete."""
+ERASED_PART: Final = "the record is a part of an erased record, and waits for its own erasure"
+"""The detail of that error for a part that an erasure has missed. A chart without it is complete too."""
 
 
 class SealedKeysValue(msgspec.Struct, frozen=True):

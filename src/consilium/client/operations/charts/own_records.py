@@ -46,6 +46,7 @@ from consilium.ledger.merkle import InclusionProof, leaf_hash, verify_inclusion
 KEYS_BYTES_MAX: Final = 4_096
 PER_RECORD_ERRORS: Final = rpc.PER_RECORD_ERRORS
 DENIED: Final = rpc.DENIED
+_EXPECTED_GAPS: Final = (rpc.HIDDEN_OVERRIDE, rpc.ERASED_PART)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +110,7 @@ async def read_own(
         tuple(
             outcome
             for outcome in outcomes
-            if isinstance(outcome, Withheld) and (is_strict or outcome.refusal.detail != rpc.HIDDEN_OVERRIDE)
+            if isinstance(outcome, Withheld) and (is_strict or outcome.refusal.detail not in _EXPECTED_GAPS)
         ),
     )
     if fetched_records.withheld and not partial:
