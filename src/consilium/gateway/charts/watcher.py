@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import structlog
@@ -38,6 +39,7 @@ from consilium.contracts.writing import corrections, writing
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.periodic import Failure, Tolerance, periodically
@@ -157,8 +159,25 @@ class RevocationWatcher:
                 is_erasure = notification.event.kind == erasure_types.REQUESTED.name
                 update = self._charts.close_of if is_erasure else self._charts.mark_outdated
                 update(notification.event.subjects[0])
+                if notification.event.kind == corrections.CORRECTED.name:
+                    await self._close_if_relabelled(notification.event.data)
 
         await periodically(LOST_S, listen, tolerance=Tolerance((Refused,)))  # `_follow` reports a lost node.
+
+    async def _close_if_relabelled(self, event_data: bytes) -> None:
+        """Remove a patient from stored exports if a correction adds a category. Unlike a chart, they are not reread."""
+        if not any(listener.has_others for listener in self._charts.listeners):
+            return
+        correction = codec.decode(event_data, corrections.Corrected, EVENT_BYTES_MAX)
+        with suppress(Refused):  # If the node cannot answer, the record may have been relabelled.
+            if await self._compartments(correction.record) <= await self._compartments(correction.outdated):
+                return
+        self._charts.close_of(correction.patient)
+
+    async def _compartments(self, record_id: bytes) -> set[bytes]:
+        encoded_record, _ = await self._rpc.state(records.RECORDS.key(record_id))
+        record = None if encoded_record is None else records.RECORDS.decode(encoded_record)
+        return set() if record is None else {record.compartment, *record.also}
 
     def _handle_event(self, event_name: str, subjects: Sequence[bytes]) -> None:
         if event_name in _GLOBAL_EVENT_NAMES:
