@@ -328,26 +328,26 @@ async def a_death_suspends_prescriptions_until_it_is_reversed(world):
         ]
 
 
-async def list_service(world):
-    """Register a backend service that may write North's patient lists, and return its client."""
-    north, key, scope = (
-        world.institution("North"),
+async def list_service(world, hospital="North", answerable=NORTH):
+    """Register a backend service that may write a hospital's patient lists, and return its client."""
+    member, key, scope = (
+        world.institution(hospital),
         ECKey.generate_key("P-384", auto_kid=True),
         "system/Group.rud",
     )
-    keys_path = north.folder / "service.json"
+    keys_path = member.folder / "service.json"
     keys_path.write_text(json.dumps({"keys": [key.as_dict(private=False)]}))
-    access = ("--keys", str(keys_path), "--answers", world.identity(NORTH).hex(), "--scope", scope)
-    await north.command("gateway", "clients", "add", "lists", "--name", "Lists", *access)
-    claims = {"iss": "lists", "sub": "lists", "aud": f"{north.gateway_url}/smart/token", "jti": "1"}
-    claims["exp"] = world.gateway_time_ms("North") // 1_000 + 240
+    access = ("--keys", str(keys_path), "--answers", world.identity(answerable).hex(), "--scope", scope)
+    await member.command("gateway", "clients", "add", "lists", "--name", "Lists", *access)
+    claims = {"iss": "lists", "sub": "lists", "aud": f"{member.gateway_url}/smart/token", "jti": "1"}
+    claims["exp"] = world.gateway_time_ms(hospital) // 1_000 + 240
     form = {
         "grant_type": "client_credentials",
         "scope": scope,
         "client_assertion_type": "urn:ietf:params:oauth:client-assertion-type:jwt-bearer",
         "client_assertion": jwt.encode({"alg": "ES384", "kid": key.kid}, claims, key, algorithms=["ES384"]),
     }
-    service, headers = world.caller("lists", north), {"Content-Type": "application/x-www-form-urlencoded"}
+    service, headers = world.caller("lists", member), {"Content-Type": "application/x-www-form-urlencoded"}
     service.token = (
         (await service.post("/smart/token", urlencode(form), headers)).accepted().json["access_token"]
     )

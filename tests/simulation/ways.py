@@ -191,6 +191,9 @@ class Hl7(Way):
 
 
 class Cda(Way):
+    def value(self, number):
+        return f'<value xsi:type="PQ" value="{number}" unit="mmol/L"/>'
+
     async def _send(self, sent):
         time, template = (
             f"{self.collected:{inputs.HL7_TIME}}",
@@ -201,7 +204,7 @@ class Cda(Way):
             f'<component><observation classCode="OBS" moodCode="EVN">{template.format("4.2")}'
             f'<id root="2.999.9" extension="{sent.number}-{code}"/><code code="{code}" {loinc}/>'
             f'<statusCode code="completed"/><effectiveTime value="{time}"/>'
-            f'<value xsi:type="PQ" value="{value}" unit="mmol/L"/></observation></component>'
+            f"{self.value(value)}</observation></component>"
             for code, value in sent.results.items()
         )
         parent = '<relatedDocument typeCode="RPLC"><parentDocument/></relatedDocument>'
