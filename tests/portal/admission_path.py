@@ -10,6 +10,7 @@ from playwright.async_api import Locator, expect
 from tests.portal.chart_banner import check_banner
 from tests.portal.charts import choose_in_more, open_section
 from tests.portal.demo import wait_for_login
+from tests.portal.inbox_page import acknowledge_selected
 from tests.portal.visitor import Visitor
 
 STEPS = ("consent", "acknowledge", "refer", "permit", "answer", "reply")
@@ -54,7 +55,7 @@ class AdmissionPath:
         await self._page.get_by_role("button", name=name, exact=True).click()
 
     async def _item(self, text: str) -> Locator:
-        item = self._page.locator(".work-items > li", has_text=text)
+        item = self._page.locator(".item-row", has_text=text)
         await item.wait_for(timeout=NOTICE_WAIT_MS)
         return item
 
@@ -72,18 +73,14 @@ class AdmissionPath:
 
     async def _acknowledge(self) -> None:
         instructions = self._page.locator("[data-step=acknowledge]")
-        await expect(instructions).to_contain_text("Open it, return to “Today”, and choose “Acknowledge”.")
+        await expect(instructions).to_contain_text("Select it, and choose “Acknowledge and next”.")
         await self._open("acknowledge")
-        await expect(await self._item("Acute kidney injury")).to_contain_text("Admission")
-        result = await self._item("6.9 mmol/L")
-        await expect(self._page.locator(".work-items > li").first).to_contain_text("Critical")
-        await expect(result).to_contain_text("St. Anna")
-        await result.locator(".headline a").click()
-        await self._page.locator("#tab-results").wait_for()
-        await self._visitor.choose_in_menu("Today")
-        await result.get_by_role("button", name="Acknowledge").click()
-        await expect(self._page.locator("cs-work-inbox header")).to_contain_text(
-            "2 critical"
+        await (await self._item("6.9 mmol/L")).click()
+        await expect(self._page.locator(".item-content")).to_contain_text("St. Anna")
+        await expect(self._page.locator(".other-items")).to_contain_text("Admission: Acute kidney injury")
+        await acknowledge_selected(self._page, "6.9 mmol/L")
+        await expect(self._page.locator(".item-list h2").first).to_contain_text(
+            "Critical · 2"
         )  # Other patients'.
 
     async def _refer(self) -> None:
@@ -109,8 +106,11 @@ class AdmissionPath:
     async def _answer(self) -> None:
         page, day = self._page, f"{datetime.now(UTC).year + 2}-01-14"
         await self._open("answer")
-        await self._visitor.choose_in_menu("Today")
-        await (await self._item("Kidney clinic")).get_by_role("link").click()
+        await self._visitor.choose_in_menu("Inbox")
+        await page.get_by_label("Search the inbox").fill("Kidney clinic")
+        await expect(page.locator(".item-row")).to_have_count(1)
+        await expect(page.locator(".item-content")).to_contain_text("Kidney clinic")
+        await page.get_by_role("link", name="Open the item's page").click()
         await page.get_by_text("Please follow up her kidney injury.").wait_for()
         await self._click("Accept")
         await page.get_by_text("The recipient accepted it.").wait_for()
@@ -130,9 +130,11 @@ class AdmissionPath:
 
     async def _read_reply(self) -> None:
         await self._open("reply")
-        await (await self._item("Reply to the referral")).get_by_role("link").click()
+        await self._page.get_by_label("Search the inbox").fill("Reply to the referral")
+        await expect(self._page.locator(".item-content")).to_contain_text(REPLY, timeout=NOTICE_WAIT_MS)
+        await self._page.get_by_role("link", name="Open chart").click()
         records = self._page.locator("[data-section=fromInbox]")
-        await records.get_by_text("Reply to the referral").first.click()
+        await records.locator("summary").get_by_text("Reply to the referral").first.click()
         await records.get_by_text(REPLY).wait_for()
         await expect(self._page.locator("[data-section=news]")).to_contain_text("New since you last looked")
         await open_section(self._page, "timeline")

@@ -12,6 +12,7 @@ from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.portal.chart_banner import check_banner
 from tests.portal.demo import demo_of, few_people
+from tests.portal.inbox_page import acknowledge_selected
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400)]
 
@@ -74,7 +75,7 @@ async def register_as_family_doctor(demo, visitor, patient):
 
 
 async def work_through_inbox(demo, visitor):
-    page, items = visitor.page, visitor.page.locator("cs-work-inbox .work-items > li")
+    page, items = visitor.page, visitor.page.locator(".item-row")
     await visitor.choose_in_menu("Today")
     await page.get_by_role("heading", name="Today's schedule").wait_for()
     await expect(page.locator("#side-messages-count")).to_contain_text("3 for your attention")
@@ -89,13 +90,14 @@ async def work_through_inbox(demo, visitor):
     )
     await expect(items.first).to_contain_text("6.9 mmol/L", timeout=NOTICE_WAIT_MS)
     await expect(items.first).to_contain_text("Critical")
-    await expect(items.filter(has_text="acute kidney injury").first).to_be_visible(timeout=NOTICE_WAIT_MS)
-    panel = items.filter(has_text="Panel test")
-    await expect(panel.locator("li .badge:visible")).to_have_count(5)
-    await expect(panel.locator("summary")).to_have_text("4 more normal results")
+    await expect(items.first.locator(".badge.warning")).to_have_count(5)
+    await expect(items.first).to_contain_text("4 normal values")
     await visitor.look("today")
 
-    await items.first.get_by_role("link").click()
+    await items.first.click()
+    await expect(page.locator(".other-items")).to_contain_text("acute kidney injury")
+    await expect(page.locator(".item-values tbody tr")).to_have_count(10)
+    await page.get_by_role("link", name="Open chart").click()
     await expect(page.locator("[data-section=fromInbox]")).to_contain_text("6.9 mmol/L")
     await expect(page.locator(".alerts")).to_contain_text("In hospital")
     await expect(page.locator(".alerts")).to_contain_text("St. Anna, since")
@@ -105,13 +107,12 @@ async def work_through_inbox(demo, visitor):
     await check_banner(visitor, "header-after-admission", "latex", "St. Anna, since")
     await visitor.look("chart-admitted")
 
-    await visitor.choose_in_menu("Today")
-    await items.first.get_by_role("button", name="Acknowledge").click()
-    await expect(items.first).to_contain_text("Acknowledged by Dr. Lee")
-    await expect(page.locator("cs-work-inbox header")).not_to_contain_text("critical")
-    await page.get_by_role("button", name="Done", exact=True).click()
-    await expect(items).to_have_count(1)
-    await expect(items).to_contain_text("6.9 mmol/L")
+    await visitor.choose_in_menu("Inbox")
+    await acknowledge_selected(page, "6.9 mmol/L")
+    await expect(page.locator(".rank-filters .rank-critical")).to_have_text("Critical 0")
+    await page.get_by_label("Items to show").select_option("done")
+    await expect(page.locator(".item-pane")).to_contain_text("Acknowledged by Dr. Lee")
+    await expect(items.filter(has_text="6.9 mmol/L")).to_have_count(1)
     await check_further_kinds_of_item(page, items)
 
 
@@ -133,9 +134,12 @@ async def check_further_kinds_of_item(page, items):
         await route.fulfill(response=response, json={"items": listed, "next": None})
 
     await page.route("**/staff/inbox?*", replace_items)
-    await page.get_by_role("button", name="Done", exact=True).click()
-    await expect(items).to_contain_text(["2004", "Previously 7.8", "No chart: Patient uncertain"])
-    await expect(items.nth(1).locator(".level-critical")).to_have_count(0)
+    await page.get_by_label("Items to show").select_option("done")
+    await expect(items).to_contain_text(["Discharge", "first reported as 7.8", "Patient uncertain"])
+    await expect(page.locator(".item-records")).to_contain_text("2004")
+    await expect(items.nth(1).locator(".critical")).to_have_count(0)
+    await items.nth(2).click()
+    await expect(page.locator(".item-pane")).to_contain_text("Telephone the sender")
     await page.unroute("**/staff/inbox?*")
 
 

@@ -78,6 +78,7 @@ FIRST_SCREENS = {
 MENUS = {
     "doctor": [
         "Today",
+        "Inbox",
         "Appointments",
         "Messages",
         "Prescribe",

@@ -22,6 +22,7 @@ from tests.cluster.endpoint import gateway_command
 from tests.installed.installation import send_over_mllp
 from tests.portal.at_work import endpoint_with, lock
 from tests.portal.charts import choose_in_more
+from tests.portal.inbox_page import acknowledge_selected
 from tests.portal.portal_listener_fixtures import network_with_listener
 from tests.portal.ward_fixtures import chart, sign
 
@@ -193,10 +194,10 @@ async def test_the_night_shift_finds_a_new_patient_and_acknowledges_her_result_d
             await find_and_read_new_patient(visitor)
 
             await open_page(visitor, "patients")
-            item = page.locator("cs-work-inbox .work-items > li.critical")
-            await expect(item).to_contain_text("7.2 mmol/L")
-            await item.get_by_role("button", name="Acknowledge").click()
-            await expect(item).to_contain_text("Acknowledged by Dr Kim")
+            await page.locator("cs-critical-items").get_by_role("link", name="7.2 mmol/L").click()
+            await acknowledge_selected(page, "7.2 mmol/L")
+            await page.get_by_label("Items to show").select_option("done")
+            await expect(page.locator(".item-pane")).to_contain_text("Acknowledged by Dr Kim")
 
             await open_page(visitor, f"chart/{cluster.patient.identity.hex()}")
             await add_allergy_and_try_to_prescribe(visitor, kim, tmp_path)

@@ -174,6 +174,40 @@ async def a_critical_preliminary_result_after_a_final_one_is_shown_until_that_on
     assert await region.showing(value) == []
 
 
+async def the_ranked_list_pages_after_ranking_and_hides_what_a_patient_has_blocked(region):
+    patients, doctor = [await region.patient() for _ in range(3)], region.doctor("North")
+    for patient, value, flag in zip(patients, ("6.71", "5.62", "4.13"), ("HH", "H", "N"), strict=True):
+        (await doctor.put(f"/staff/following/{region.id(patient)}", {})).accepted()
+        await region.send(patient, value, flag=flag)
+
+    async def ranked(query):
+        return (await doctor.get(f"/staff/inbox?order=danger&{query}")).accepted().json
+
+    whole = await ranked("limit=100")
+    ranks = {item["parts"][0]["value"][:4]: item["rank"] for item in whole["items"]}
+    assert [ranks[value] for value in ranks if value in ("6.71", "5.62", "4.13")] == [
+        "critical",
+        "abnormal",
+        "normal",
+    ]
+    assert (await doctor.get("/staff/inbox/counts")).json["ranks"] == whole["totals"]
+    pages = [await ranked("limit=1")]
+    while pages[-1]["next"]:
+        pages.append(await ranked(f"limit=1&cursor={pages[-1]['next']}"))
+    assert [page["items"][0] for page in pages] == whole["items"]
+    assert [sum(page["left_out"].values()) for page in pages] == [*reversed(range(len(pages)))]
+    (found,) = (await ranked("search=5.62"))["items"]
+    assert (await ranked(f"search={found['patient']['name'].split()[-1]}+5.62"))["items"] == [found]
+    assert (await ranked("search=5.62&rank=normal"))["items"] == []
+    assert (await ranked("search=5.62&kind=letter,discharge"))["items"] == []
+    for query in ("order=danger&state=done", "search=5.62", "order=danger&rank=high"):
+        assert (await doctor.get(f"/staff/inbox?{query}")).status == 400
+    await region.consent(patients[1], "North-prescriber", "deny")
+    await region.wait()
+    blocked = await ranked("search=5.62")
+    assert (blocked["items"], sum(blocked["totals"].values())) == ([], 0), blocked
+
+
 SCENARIOS = (
     a_critical_preliminary_result_after_a_final_one_is_shown_until_that_one_is_erased,
     a_laboratory_without_a_clinician_alarms_its_operator,
@@ -182,6 +216,7 @@ SCENARIOS = (
     a_new_consent_announces_a_recent_critical_result,
     an_import_without_the_nodes_database_reaches_the_writer,
     an_adopted_limit_makes_an_unflagged_result_critical_in_every_view,
+    the_ranked_list_pages_after_ranking_and_hides_what_a_patient_has_blocked,
 )
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ const TAB_BAR = ["home", "appointments", "messages", "records"];
 /** The icons of the entries whose icon has another name than the entry. */
 const ICONS: Record<string, string> = {
   adjudication: "bills", agreements: "signature", billing: "bills", console: "network", coordination: "results", fill: "medicines",
-  prescribe: "medicines", research: "results", stewardship: "sharing", vaccinator: "vaccinations",
+  prescribe: "medicines", research: "results", stewardship: "sharing", vaccinator: "vaccinations", "work-inbox": "inbox",
 };
 
 const entryOf = (page: Listed): string => page.group ?? page.name;
@@ -61,7 +61,7 @@ class Navigation extends Part {
   override render(): TemplateResult {
     const entries = entriesOf(this.pages);
     const tabs = this.isStaff ? [] : entries.filter(([first]) => TAB_BAR.includes(entryOf(first)));
-    // The count of the staff's start page includes the other pages' counts.
+    // The count of the staff's inbox includes the other pages' counts.
     const drawerCount = this.isStaff ? Math.max(0, ...entries.flat().map((page) => this.#countOf(page)))
       : entries.filter((entry) => !tabs.includes(entry)).reduce((sum, [first]) => sum + this.#countOf(first), 0);
     return html`<nav id="navigation" class="side-menu" aria-label=${t("shell.menu")}><div>${this.#menu(entries, "side")}</div></nav>

@@ -116,8 +116,10 @@ def save(page: Page, name: str, *selectors: str) -> None:
 def open_long_chart(browser: Browser, link: str) -> Page:
     """Open the old patient's chart from the doctor's inbox, which has her result once her records have arrived."""
     page = open_page(browser, link, LAPTOP)
-    address = page.locator("a[href^='#/chart/']", has_text="Margit Halvorsen").first.get_attribute("href")
+    page.locator(".item-row", has_text="Margit Halvorsen").first.click()
+    address = page.get_by_role("link", name="Open chart").get_attribute("href")
     page.evaluate("(address) => { location.hash = address; }", address)
+    page.locator("cs-workspace").wait_for()
     page.get_by_text("Not on the discharge list").wait_for()
     page.get_by_text("Northgate, Riverside and St. Anna answered").wait_for()
     return page
@@ -150,9 +152,9 @@ def take_screenshots(program: str, address: str) -> None:
         roles.get_by_role("button", name="Send the messages").click()
         roles.get_by_text("St. Anna has recorded the admission").wait_for()
         roles.close()
-        today = open_page(browser, links["acknowledge"], LAPTOP)
-        items = ".work-items > li"
-        save(today, "today", f"{items}:has-text('6.9 mmol/L')", f"{items}:has-text('Acute kidney injury')")
+        inbox = open_page(browser, links["acknowledge"], LAPTOP)
+        inbox.locator(".item-row", has_text="Margit Halvorsen").first.click()
+        save(inbox, "inbox", ".item-row:has-text('6.9 mmol/L')", "text=Not on the discharge list")
 
 
 def main() -> None:

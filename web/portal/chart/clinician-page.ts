@@ -27,12 +27,14 @@ import { OpenItems } from "./workspace/open-items.ts";
 import "./workspace/workspace.ts";
 import type { WorkspaceAdditions } from "./workspace/workspace.ts";
 
-class ClinicianPage extends Part implements ChartPage {
+export class ClinicianPage extends Part implements ChartPage {
   // The shell sets these before it attaches the page.
   declare shift: Shift;
   declare path: string[];
 
   protected readonly controller = new SourceController(this, () => this.#source);
+  /** Whether the reader has asked for this chart, so that the access log should show a refusal. */
+  protected readonly isRequested: boolean = true;
   #source: ClinicianSource | null = null;
   /** The name under which the patient was last added to the handover list. */
   #attendedName: string | null = null;
@@ -72,7 +74,7 @@ class ClinicianPage extends Part implements ChartPage {
     super.connectedCallback();
     const [id = "", purpose = PURPOSES[0]] = this.path;
     if (!idIn(id)) return location.replace("#/patients");
-    this.#source = clinicianSource(this.shift, idIn(id), purpose.toUpperCase());
+    this.#source = clinicianSource(this.shift, idIn(id), purpose.toUpperCase(), { isRequested: this.isRequested });
     const panel = takePanel(this.shift, this.patient);
     if (panel?.id === RECORDS_PANEL) this.#inboxRecordIds = panel.values.records.split(",").filter(Boolean);
     else if (panel) this.#panels.set(panel.id, panel.values);
@@ -104,7 +106,7 @@ class ClinicianPage extends Part implements ChartPage {
   async #focus(selector: string, preferred?: HTMLElement): Promise<void> {
     this.requestUpdate();
     await this.updateComplete;
-    await this.querySelector<Part>("cs-workspace")?.updateComplete;
+    await this.querySelector<Part>(":scope > *")?.updateComplete;
     (preferred && this.contains(preferred) && preferred.checkVisibility() ? preferred : this.querySelector<HTMLElement>(selector))?.focus();
   }
 
@@ -135,7 +137,7 @@ class ClinicianPage extends Part implements ChartPage {
     }, () => {}); // The chart works without the handover list, and then marks nothing as new.
   }
 
-  #described = ({ detail }: CustomEvent<PortalChart>): void => {
+  protected readonly described = ({ detail }: CustomEvent<PortalChart>): void => {
     this.chart = detail;
     this.requestUpdate();
   };
@@ -204,8 +206,12 @@ class ClinicianPage extends Part implements ChartPage {
       notice: this.#notices(), visits: this.#extensions.flatMap((extension) => extension.visits?.() ?? []), itemActions: this.#itemActions,
       hasOnlyPanels: this.#hasOnlyPanels, lastVisitMs: this.#lastVisitMs, inboxRecordIds: this.#inboxRecordIds, openItems: this.#openItems,
     };
-    return html`<cs-workspace .source=${source} .known=${this.#listed(source.patient)} .additions=${additions}
-      @described=${this.#described}></cs-workspace>`;
+    return this.layout(this.#listed(source.patient), additions);
+  }
+
+  /** The inbox replaces this layout, and keeps the actions and their forms. */
+  protected layout(known: KnownIdentity, additions: WorkspaceAdditions): TemplateResult {
+    return html`<cs-workspace .source=${this.source} .known=${known} .additions=${additions} @described=${this.described}></cs-workspace>`;
   }
 }
 customElements.define("cs-chart", ClinicianPage);

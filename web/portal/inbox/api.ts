@@ -1,6 +1,6 @@
 // The gateway's routes for the inbox, teams and following (gateway/inbox/).
 
-import { Api } from "../parts/api.ts";
+import { Api, type Query } from "../parts/api.ts";
 import type { Shift } from "../shift/shift.js";
 
 /** A person, team or institution. The name may be empty. */
@@ -25,7 +25,15 @@ export interface ItemPart {
   time_ms: number;
   /** The end of a stay. */
   end_ms?: number;
+  /** Whether the record is a report that only names the panel of the item's values. */
+  is_heading?: boolean;
 }
+
+export const RANKS = ["critical", "abnormal", "todo", "normal"] as const;
+export type Rank = (typeof RANKS)[number];
+export type RankCounts = Record<Rank, number>;
+
+export const total = (counts: RankCounts): number => RANKS.reduce((sum, rank) => sum + counts[rank], 0);
 
 export interface Item {
   id: string;
@@ -49,11 +57,20 @@ export interface Item {
   order?: string;
   /** The review item that holds the results, if they are in no chart. */
   review_item?: number;
+  birth_date: string;
+  /** Only a ranked list sets the rank, the stored items that this item joins, and the names of its panels. */
+  rank: Rank | null;
+  members: { id: string; version: number }[];
+  panels: string[];
 }
 
 export interface ItemPage {
   items: Item[];
   next: string | null;
+  /** Only a ranked list has these counts. */
+  totals?: RankCounts;
+  left_out?: RankCounts;
+  is_truncated?: boolean;
 }
 
 export interface Roster {
@@ -68,3 +85,13 @@ export interface Following {
 
 /** Returns a client for paths that begin with `/staff/`. */
 export const staffApi = (shift: Shift): Api => new Api(shift, "");
+
+export const PAGE_ITEMS = 100;
+
+export const rankedItems = (shift: Shift, query: Query): Promise<ItemPage> =>
+  staffApi(shift).get<ItemPage>("/staff/inbox", { order: "danger", limit: PAGE_ITEMS, ...query });
+
+/** Acknowledges the displayed versions. The gateway refuses one that has changed, and closes an item only once. */
+export async function acknowledge(shift: Shift, { members }: Item): Promise<void> {
+  for (const { id, version } of members) await staffApi(shift).post(`/staff/inbox/${id}/acknowledgement`, { version }, crypto.randomUUID());
+}

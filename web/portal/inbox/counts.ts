@@ -4,7 +4,7 @@ import { pause } from "../../client/rpc.js";
 import type { Counts } from "../menu.ts";
 import { ApiError } from "../parts/api.ts";
 import type { Shift } from "../shift/shift.js";
-import { staffApi } from "./api.ts";
+import { type RankCounts, staffApi, total } from "./api.ts";
 
 const POLL_INTERVAL_MS = 5_000;
 
@@ -12,12 +12,14 @@ export interface InboxCounts {
   open: number;
   critical: number;
   kinds: Record<string, number | undefined>;
+  /** Unlike the other numbers, these count one blood draw as one item. */
+  ranks: RankCounts;
   has_more: boolean;
   /** Changes when any item does, even if the numbers stay the same. */
   marker: string;
 }
 
-/** Dispatches `change` when the counts change, and when the gateway stops or resumes answering. */
+/** Dispatches `change` when the counts change, and when the gateway stops or resumes answering. `poll` follows every request. */
 export class CountWatcher extends EventTarget {
   counts: InboxCounts | null = null;
   /** The error of the latest request, or null. */
@@ -30,10 +32,14 @@ export class CountWatcher extends EventTarget {
     this.#shift = shift;
   }
 
+  get openCount(): number {
+    return this.counts ? total(this.counts.ranks) : 0;
+  }
+
   /** The counts by the name of the page that has the work. */
   get byPage(): Counts {
-    const { open = 0, kinds = {} } = this.counts ?? {};
-    return { patients: open, inbox: kinds.message ?? 0, alerts: kinds.task ?? 0 };
+    const { kinds = {} } = this.counts ?? {};
+    return { "work-inbox": this.openCount, inbox: kinds.message ?? 0, alerts: kinds.task ?? 0 };
   }
 
   /** Polls while the tab is visible, until the login ends or the gateway refuses it. */
@@ -55,6 +61,7 @@ export class CountWatcher extends EventTarget {
         this.error = error;
       }
       if (state() !== stateBefore) this.dispatchEvent(new Event("change"));
+      this.dispatchEvent(new Event("poll"));
     });
     return this.#lastRefresh;
   }

@@ -1,73 +1,84 @@
-// Renders one item of the inbox.
+// Describes one item of the inbox in words, for the list, the start page and screen readers.
 
 import { html, nothing, type TemplateResult } from "lit";
 import { RECORDS_PANEL, requestPanel } from "../chart/open-chart.ts";
-import { formatTime } from "../parts/columns.ts";
-import { has } from "../parts/language.js";
+import { criticalBadge } from "../chart/workspace/marks.ts";
+import "../chart/workspace/texts.ts";
+import { has, number } from "../parts/language.js";
 import { short } from "../parts/names.js";
-import { tag } from "../parts/tag.ts";
 import type { Shift } from "../shift/shift.js";
 import { remember, remembered } from "../work/chart-source.js";
 import type { Item, ItemPart } from "./api.ts";
 import { t } from "./texts.ts";
 
-/** Further results are behind a disclosure only if their sender has flagged them as normal, and they have not changed. */
-const PARTS_SHOWN = 3;
+const NAMED_PANELS_MAX = 2;
+const MINUTES_BY_UNIT = [["day", 1440], ["hour", 60], ["minute", 1]] as const;
 
 export const kindText = ({ kind }: Item): string => t(has(`today.kind.${kind}`) ? `today.kind.${kind}` : "today.kind.task");
-
 export const patientText = ({ patient }: Item): string => patient.name || (patient.id ? short(patient.id) : t("today.noChart"));
+export const flagText = (flag: string): string => (has(`today.flag.${flag}`) ? t(`today.flag.${flag}`) : flag);
+export const isResult = ({ kind, review_item: reviewItem }: Item): boolean => kind.endsWith("result") || Boolean(reviewItem);
+export const valuesOf = ({ parts }: Item): ItemPart[] => parts.filter((part) => !part.is_heading);
+export const timeOf = ({ kind }: Item, part: ItemPart): number => (kind === "discharge" ? part.end_ms ?? 0 : part.time_ms);
+/** Whether a doctor must read a value, because it is not known to be normal or because it has changed. */
+export const isFinding = (part: ItemPart): boolean => !part.is_heading && (part.level !== "normal" || part.is_critical || Boolean(part.change));
 
-const flagText = (flag: string): string => (has(`today.flag.${flag}`) ? t(`today.flag.${flag}`) : flag);
-
-function partLine(kind: string, part: ItemPart): TemplateResult {
-  const { title, value, flag, level, change, previous_value: previousValue, previous_flag: previousFlag } = part;
-  const timeMs = kind === "discharge" ? part.end_ms : part.time_ms;
-  const previous = [previousValue, previousFlag && previousFlag !== "N" && flagText(previousFlag)].filter(Boolean).join(", ");
-  return html`<li><bdi class=${change === "withdrawn" ? "voided" : ""}>${title || t("today.untitled")}</bdi>
-    ${value ? html`<bdi class="value ${level === "critical" ? "level-critical" : ""}">${value}</bdi>` : nothing}
-    ${flag && flag !== "N" ? html`<span class="badge ${level === "critical" ? "critical" : "warning"}">${flagText(flag)}</span>` : nothing}
-    ${level === "unclear" ? tag(t("today.unclear"), "warning") : nothing}
-    ${change ? tag(t(`today.change.${change}`), "warning") : nothing}
-    ${previousValue ? html`<bdi>${t("today.previous", { value: previous })}</bdi>` : nothing}
-    ${part.is_late ? tag(t("today.late"), "warning") : nothing}
-    ${timeMs ? html`<span class="meta">${formatTime(timeMs)}</span>` : nothing}</li>`;
+/** Returns the name of a result's panel or only test, or else the kind of the item and its subject. */
+export function titleOf(item: Item): string {
+  const [{ panels }, values] = [item, valuesOf(item)];
+  if (!isResult(item) || item.review_item) return [kindText(item), item.review_item ? "" : values[0].title].filter(Boolean).join(": ");
+  if (panels.length > NAMED_PANELS_MAX) return t("today.morePanels", { name: panels[0], count: panels.length - 1 });
+  return panels.join(", ") || (values.length === 1 && values[0].title) || t("today.results");
 }
 
-function partList({ kind, parts }: Item): TemplateResult {
-  const shown = parts.filter((part, index) => index < PARTS_SHOWN || part.is_critical || part.change || part.flag !== "N");
-  const others = parts.filter((part) => !shown.includes(part));
-  const lines = (listed: ItemPart[]) => listed.map((part) => partLine(kind, part));
-  return html`<ul>${lines(shown)}</ul>${others.length
-    ? html`<details><summary>${t("today.moreParts", { count: others.length })}</summary><ul>${lines(others)}</ul></details>` : nothing}`;
+export function waitingText({ changed_ms: changedMs }: Item): string {
+  const minutes = Math.max(1, (Date.now() - changedMs) / 60_000);
+  const [unit, size] = MINUTES_BY_UNIT.find(([, unitMinutes]) => minutes >= unitMinutes)!;
+  return number(Math.floor(minutes / size), { style: "unit", unit, unitDisplay: "short" });
 }
 
-function details(item: Item): string {
-  const { source, team, clinician, acknowledged_by: person, acknowledged_ms: acknowledgedMs } = item;
-  return [
-    source?.name,
-    item.review_item && t("today.reviewItem", { id: String(item.review_item) }),
-    team && (team.name ? t("today.team", { name: team.name }) : t("today.allClinicians")),
-    team && clinician?.name && t("today.firstFor", { name: clinician.name }),
-    !item.application && t(item.is_responsible ? "today.responsible" : "today.informed"),
-    person && acknowledgedMs && t("today.acknowledgedBy", { name: person.name || short(person.id), when: formatTime(acknowledgedMs) }),
-  ].filter(Boolean).join(" · ");
+export function ageText({ birth_date: birthDate }: Item): string {
+  const [year, month, day] = birthDate.split("-").map(Number);
+  const now = new Date(Date.now());
+  const years = now.getFullYear() - year - Number(new Date(now.getFullYear(), month - 1, day) > now);
+  return day && years >= 2 ? number(years, { style: "unit", unit: "year", unitDisplay: "long" }) : "";
 }
 
-/** Renders an item. Its link opens its own page, or else the chart with the item's records on top. */
-export function itemLine(shift: Shift, item: Item, action: unknown): TemplateResult {
-  const { patient, link, parts } = item;
-  const selectRecords = (): void => {
-    if (link) return;
-    if (!remembered(shift, patient.id)) remember(shift, [{ ...patient, born: "", sex: "", numbers: [] }]);
-    requestPanel(shift, patient.id, RECORDS_PANEL, { records: parts.map((part) => part.record).filter(Boolean).join() });
-  };
-  return html`<li class=${item.is_critical ? "critical" : ""} data-kind=${item.kind}><div>
-      <p class="headline">${item.is_critical ? html`<span class="badge critical">${t("today.critical")}</span>` : nothing}
-        <a href=${link.startsWith("#/") ? link : `#/chart/${patient.id}`} @click=${selectRecords}><b><bdi>${patientText(item)}</bdi></b>: ${kindText(item)}</a>
-        ${item.order ? html`<bdi>${item.order}</bdi>` : nothing}
-        ${item.death ? tag(t(item.death === "deceased" ? "today.deceased" : "today.deathReported"), "warning") : nothing}</p>
-      ${has(`today.explanation.${item.kind}`) ? html`<p>${t(`today.explanation.${item.kind}`)}</p>` : nothing}
-      ${partList(item)}<p class="meta">${details(item)}</p></div>
-    <div class="row-actions">${action}</div></li>`;
+/** Renders a value's flag and what has changed. A normal value has no badge. */
+export function flagBadges({ flag, level, change, is_late: isLate }: ItemPart): TemplateResult {
+  const warnings = [
+    change && t(`today.change.${change}`), level === "unclear" && t("today.unclear"),
+    level === "unflagged" && !change && t("today.unflagged"), ["abnormal", "unclear"].includes(level ?? "") && flagText(flag), isLate && t("today.late"),
+  ].filter(Boolean);
+  return html`${level === "critical" ? criticalBadge() : nothing}${warnings.length ? html`<span class="badge warning">${warnings.join(", ")}</span>` : nothing}`;
+}
+
+function findingLine(part: ItemPart): TemplateResult {
+  return html`<span class="finding"><span><bdi class=${part.change === "withdrawn" ? "voided" : ""}>${part.title || t("today.untitled")}</bdi>
+    <bdi class="value">${part.value}</bdi>${part.previous_value ? html`, <bdi>${t("today.previous", { value: part.previous_value })}</bdi>` : nothing}</span>${flagBadges(part)}</span>`;
+}
+
+/** Renders every value that is not normal, and only counts the normal ones. */
+export function summaryOf(item: Item): TemplateResult {
+  if (!isResult(item)) return html`<span class="finding"><bdi>${titleOf(item)}</bdi>${item.is_critical ? criticalBadge() : nothing}</span>`;
+  const values = valuesOf(item);
+  const shown = values.length === 1 ? values : values.filter(isFinding);
+  const normalCount = values.length - shown.length;
+  const remarks = [values.length > 1 || item.review_item ? titleOf(item) : "", normalCount && t("today.normalValues", { count: normalCount })].filter(Boolean);
+  return html`${shown.map(findingLine)}${remarks.length ? html`<bdi class=${shown.length ? "meta" : ""}>${remarks.join(" · ")}</bdi>` : nothing}`;
+}
+
+export const itemHeading = (item: Item): TemplateResult => html`<span class="item-heading"><b><bdi>${patientText(item)}</bdi></b>
+  <span class="meta">${item.death ? t(item.death === "deceased" ? "today.deceased" : "today.deathReported") : ageText(item)}</span>
+  <span class="meta waiting-time">${item.acknowledged_ms ? nothing : waitingText(item)}</span></span>`;
+
+/** Makes the patient's name known to her chart, which may not show it without her consent. */
+export function rememberPatient(shift: Shift, { patient, birth_date: born }: Item): void {
+  if (patient.id && !remembered(shift, patient.id)) remember(shift, [{ ...patient, born, sex: "", numbers: [] }]);
+}
+
+/** Renders a link to the chart, whose summary then starts with the item's records. */
+export function chartLink(shift: Shift, item: Item): TemplateResult {
+  const selectRecords = () => requestPanel(shift, item.patient.id, RECORDS_PANEL, { records: item.parts.map((part) => part.record).filter(Boolean).join() });
+  return html`<a class="open-chart" href="#/chart/${item.patient.id}" @click=${selectRecords}>${t("today.openChart")}</a>`;
 }

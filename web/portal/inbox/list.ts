@@ -1,148 +1,61 @@
-// <cs-work-inbox .shift> lists a staff member's items. Each list is a read in the patients' access logs, so the element
-// loads it again only when the counts change.
+// Renders the inbox's filters and its list. A patient has one row, at the place of her most dangerous item.
 
-import { html, nothing } from "lit";
+import { html, nothing, type TemplateResult } from "lit";
 import { repeat } from "lit/directives/repeat.js";
-import { actionButton } from "../parts/action-button.ts";
-import { isCutOff } from "../parts/outage.ts";
-import { Part } from "../parts/part.js";
-import { treatsPatients } from "../parts/permissions.ts";
-import "../parts/refusal.js";
-import { InputError } from "../parts/submission.ts";
-import { tag } from "../parts/tag.ts";
-import type { Shift } from "../shift/shift.js";
-import { type Item, type ItemPage, staffApi } from "./api.ts";
-import { countWatcherOf, type CountWatcher } from "./counts.ts";
-import { itemLine, kindText, patientText } from "./item.ts";
+import { icon } from "../parts/icons.ts";
+import { number } from "../parts/language.js";
+import type { Query } from "../parts/api.ts";
+import { type Item, type Rank, type RankCounts, RANKS } from "./api.ts";
+import { itemHeading, summaryOf, titleOf } from "./item.ts";
 import { t } from "./texts.ts";
 
-const FILTERS = { all: { state: "open" }, mine: { owner: "me" }, team: { owner: "team" }, done: { state: "done" } };
-type Filter = keyof typeof FILTERS;
+const NAMED_ITEMS_MAX = 3;
+const SEARCH_CHARS_MAX = 200;
+const SCOPES = { all: {}, mine: { owner: "me" }, team: { owner: "team" }, done: { state: "done" } };
+const KINDS = {
+  all: "", results: "result,corrected-result,held-result,patient-uncertain,not-recorded", stays: "admission,discharge,emergency-visit", letters: "letter",
+  orders: "referral,order,declined,cancelled,overdue-order,overdue-referral", medicines: "medication-stop,medication-pause,medication-resume,medication-change",
+  messages: "message,task", consents: "sharing-ending,sharing-ended,wrong-link",
+};
 
-/** A click this soon after the rows have moved was probably meant for another item. */
-const SETTLING_MS = 800;
-
-class WorkInbox extends Part {
-  declare shift: Shift;
-  #filter: Filter = "all";
-  #items: Item[] | null = null;
-  #nextCursor: string | null = null;
-  #error: unknown = null;
-  #treatsPatients = false;
-  #latestRequest = 0;
-  #movedMs = -SETTLING_MS;
-  /** The number of open items if only the user's own acknowledgements have changed the list since it was loaded. */
-  #expectedCount: number | null = null;
-  #listedCounts = "";
-
-  get #watcher(): CountWatcher {
-    return countWatcherOf(this.shift);
-  }
-
-  override connectedCallback(): void {
-    super.connectedCallback();
-    void this.#start();
-  }
-
-  override disconnectedCallback(): void {
-    super.disconnectedCallback();
-    this.#watcher.removeEventListener("change", this.#countsChanged);
-  }
-
-  async #start(): Promise<void> {
-    [this.#treatsPatients] = await Promise.all([treatsPatients(this.shift), this.#watcher.refresh()]);
-    if (!this.isConnected) return;
-    this.#watcher.addEventListener("change", this.#countsChanged);
-    this.requestUpdate();
-    if (this.#isShown) await this.#load();
-  }
-
-  /** Staff who treat no patients see the inbox only if an application has work for them. */
-  get #isShown(): boolean {
-    return this.#treatsPatients || Boolean(this.#watcher.counts?.open || this.#items);
-  }
-
-  /** An acknowledged item keeps its row until something else changes, so that no other item moves under the pointer. */
-  #countsChanged = (): void => {
-    const { counts, error } = this.#watcher;
-    const isExpected = counts?.open === this.#expectedCount || JSON.stringify(counts) === this.#listedCounts;
-    this.#expectedCount = null;
-    this.requestUpdate();
-    if (!error && this.#isShown && (this.#error || !isExpected)) void this.#load();
-    else if (!error) this.#listedCounts = JSON.stringify(counts);
-  };
-
-  async #load(cursor?: string): Promise<void> {
-    const request = ++this.#latestRequest;
-    if (!cursor) this.#listedCounts = JSON.stringify(this.#watcher.counts);
-    try {
-      const { items, next } = await staffApi(this.shift).get<ItemPage>("/staff/inbox", { ...FILTERS[this.#filter], cursor });
-      if (request !== this.#latestRequest) return;
-      const earlierItems = this.#items ?? [];
-      if (!cursor && earlierItems.some((item, index) => items[index] && (item.id !== items[index].id || item.version !== items[index].version))) {
-        this.#movedMs = performance.now();
-      }
-      const keptItems = cursor ? earlierItems.filter((item) => !items.some(({ id }) => id === item.id)) : [];
-      [this.#items, this.#nextCursor, this.#error] = [[...keptItems, ...items], next, null];
-    } catch (error) {
-      if (request === this.#latestRequest) this.#error = error;
-    }
-    this.requestUpdate();
-  }
-
-  #select(filter: Filter): void {
-    [this.#filter, this.#items, this.#nextCursor] = [filter, null, null];
-    this.requestUpdate();
-    void this.#load();
-  }
-
-  async #acknowledge(item: Item, key: string): Promise<void> {
-    if (performance.now() - this.#movedMs < SETTLING_MS) throw new InputError(t("today.moved"));
-    const openCount = this.#watcher.counts?.open ?? 0;
-    try {
-      const closed = await staffApi(this.shift).post<Item>(`/staff/inbox/${item.id}/acknowledgement`, { version: item.version }, key);
-      this.#items = this.#items?.map((shown) => (shown.id === item.id ? closed : shown)) ?? null;
-    } catch (error) {
-      if ((error as { code?: string }).code !== "gateway.stale") throw error;
-      await this.#load();
-      throw new InputError(t("today.stale"));
-    }
-    this.#expectedCount = openCount - 1;
-    void this.#watcher.refresh();
-    this.requestUpdate();
-    await this.updateComplete;
-    this.querySelector<HTMLElement>(`#done-${item.id}`)?.focus();
-  }
-
-  #action(item: Item): unknown {
-    if (item.application || this.#filter === "done") return nothing;
-    if (item.acknowledged_ms) return html`<span id="done-${item.id}" tabindex="-1">${tag(t("today.acknowledged"), "good")}</span>`;
-    return actionButton({ label: t("today.acknowledge"), subject: `${patientText(item)}, ${kindText(item)}`, run: (key) => this.#acknowledge(item, key) });
-  }
-
-  #list(): unknown {
-    const [items, cursor] = [this.#items, this.#nextCursor];
-    if (!items) return this.#error ? nothing : html`<p class="busy">${t("shell.loading")}</p>`;
-    return html`${items.length || cursor
-        ? html`<ul class="work-items">${repeat(items, (item) => item.id, (item) => itemLine(this.shift, item, this.#action(item)))}</ul>`
-        : html`<p class="empty-state">${t(`today.empty.${isCutOff() && this.#filter !== "done" ? "outage" : this.#filter}`)}</p>`}
-      ${cursor ? html`<p><button class="second" @click=${() => this.#load(cursor)}>${t("today.more")}</button></p>` : nothing}`;
-  }
-
-  override render(): unknown {
-    if (!this.#isShown) return nothing;
-    const { counts, error } = this.#watcher;
-    const summary = counts?.open ? [
-      t(counts.has_more ? "today.openMany" : "today.open", { count: counts.open }), counts.critical ? t("today.criticalCount", { count: counts.critical }) : "",
-    ].filter(Boolean).join(", ") : "";
-    return html`<section aria-labelledby="work-inbox">
-      <header><h2 id="work-inbox">${t("today.inbox")}</h2><p class="soft" role="status">${summary}</p>
-        ${this.#treatsPatients ? html`<a href="#/teams">${t("teams.title")}</a>` : nothing}</header>
-      <p class="pick" role="group" aria-label=${t("today.filter")}>${(Object.keys(FILTERS) as Filter[]).map((filter) => html`
-        <button class="quiet" aria-pressed=${filter === this.#filter} @click=${() => this.#select(filter)}>${t(`today.filter.${filter}`)}</button>`)}</p>
-      ${error || this.#error ? html`<p class="field-error">${t("today.outdated")}</p>` : nothing}
-      <cs-refusal .error=${this.#error} .retry=${() => this.#load()}></cs-refusal>
-      ${this.#list()}</section>`;
-  }
+export interface Filters {
+  scope: keyof typeof SCOPES;
+  kind: keyof typeof KINDS;
+  rank?: Rank;
+  search: string;
 }
-customElements.define("cs-work-inbox", WorkInbox);
+
+export const NO_FILTERS: Filters = { scope: "all", kind: "all", rank: undefined, search: "" };
+export const queryOf = ({ scope, kind, rank, search }: Filters): Query => ({ ...SCOPES[scope], kind: KINDS[kind] || undefined, rank, search: search.trim() || undefined });
+export const isFiltered = (filters: Filters): boolean => Object.values(queryOf(filters)).some(Boolean);
+export const isUrgent = ({ rank }: Item): boolean => rank === "critical" || rank === "abnormal";
+export const groupsOf = (items: Item[]): Item[][] => [...Map.groupBy(items, ({ id, patient, rank }) => (rank && patient.id) || id).values()];
+
+export function filterControls(filters: Filters, totals: RankCounts | undefined, change: (changes: Partial<Filters>) => void): TemplateResult {
+  const isDone = filters.scope === "done";
+  const select = (name: "scope" | "kind", options: object) => html`<select aria-label=${t(`today.${name}`)} ?disabled=${isDone && name === "kind"}
+    @change=${(event: Event) => change({ [name]: (event.target as HTMLSelectElement).value })}>
+    ${Object.keys(options).map((option) => html`<option value=${option} .selected=${option === filters[name]}>${t(`today.${name}.${option}`)}</option>`)}</select>`;
+  return html`<div class="rank-filters" role="group" aria-label=${t("today.ranks")}>${RANKS.map((rank) => html`
+      <button class="rank-${rank}" aria-pressed=${filters.rank === rank} ?disabled=${isDone} @click=${() => change({ rank: filters.rank === rank ? undefined : rank })}>
+        ${t(`today.rank.${rank}`)} <b>${totals ? number(totals[rank]) : "–"}</b></button>`)}</div>
+    <div class="list-filters"><div class="chart-search">${icon("search")}<input type="search" maxlength=${SEARCH_CHARS_MAX} aria-label=${t("today.searchLabel")}
+      placeholder=${t("today.search")} ?disabled=${isDone} .value=${filters.search} @input=${(event: Event) => change({ search: (event.target as HTMLInputElement).value })}></div>
+      ${select("scope", SCOPES)}${select("kind", KINDS)}</div>`;
+}
+
+/** A row shows all of its patient's abnormal values, and only names her other items. */
+function row(group: Item[], selected: Item | undefined, select: (item: Item) => void): TemplateResult {
+  const { shown = [], folded = [] } = Object.groupBy(group, (item, index) => (!index || isUrgent(item) || item === selected ? "shown" : "folded"));
+  const names = `${folded.slice(0, NAMED_ITEMS_MAX).map(titleOf).join(", ")}${folded.length > NAMED_ITEMS_MAX ? "…" : ""}`;
+  return html`<li>${repeat(shown, ({ id }) => id, (item, index) => html`<button class="item-row" data-item=${item.id} aria-current=${item === selected}
+    @click=${() => select(item)}>${index ? nothing : itemHeading(item)}${summaryOf(item)}
+    ${folded.length && item === shown.at(-1) ? html`<bdi class="meta">${t("today.moreItems", { count: folded.length, names })}</bdi>` : nothing}</button>`)}</li>`;
+}
+
+export function itemList(items: Item[], totals: RankCounts | undefined, selected: Item | undefined, select: (item: Item) => void): unknown {
+  return repeat(Map.groupBy(groupsOf(items), ([{ rank }]) => rank), ([rank]) => rank, ([rank, groups]) => html`
+    ${rank && totals ? html`<h2 class="rank-${rank}">${rank === "critical" ? icon("critical") : rank === "abnormal" ? icon("caution") : nothing}
+      ${t(rank === "abnormal" ? "today.abnormalHeading" : `today.rank.${rank}`)} · ${number(totals[rank])}</h2>` : nothing}
+    <ul>${repeat(groups, ([{ id, patient }]) => (rank && patient.id) || id, (group) => row(group, selected, select))}</ul>`);
+}

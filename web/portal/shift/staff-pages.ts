@@ -6,7 +6,7 @@ import { isLicensed, treatsPatients } from "../parts/permissions.ts";
 import type { Shift } from "./shift.js";
 
 /** A clinician's menu begins with these entries, in this order. */
-const DAILY_ENTRIES = ["patients", "appointments", "messages", "prescribe"];
+const DAILY_ENTRIES = ["patients", "work-inbox", "appointments", "messages", "prescribe"];
 /** Every menu ends with these entries, in this order. */
 const RARE_ENTRIES = ["handover", "hours", "merges", "deaths"];
 /** The footer links to a public page only for staff who have the page that belongs to the same work. */
@@ -30,7 +30,8 @@ export async function staffPages(shift: Shift): Promise<Listed[]> {
   const hidesCare = !treats && staff.some((page) => page.application && !page.isHidden);
   // A receptionist books an appointment in the chart, and reaches the chart through the patient search.
   const needsSearch = staff.some((page) => page.section === "clinical");
-  const pages = staff.map((page) => (hidesCare && !page.application && !(needsSearch && page.name === "patients") ? { ...page, isHidden: true } : page));
+  const isHidden = ({ name, application }: Listed) => (name === "work-inbox" ? !treats : hidesCare && !application && !(needsSearch && name === "patients"));
+  const pages = staff.map((page) => (isHidden(page) ? { ...page, isHidden: true } : page));
   return [
     ...pages.toSorted((a, b) => Number(Boolean(a.isHidden)) - Number(Boolean(b.isHidden)) || rank(a, isClinician) - rank(b, isClinician)),
     ...everybody.map((page) => ({ ...page, group: undefined, section: "public", isHidden: !staff.some(({ name }) => name === WORK_OF_PUBLIC_PAGES[page.name]) })),

@@ -11,7 +11,7 @@ import { type FoundPatient, patientPicker } from "../parts/patient-picker.ts";
 import { enableShortcuts, isShortcut, shortcutsAreEnabled } from "../parts/shortcuts.ts";
 import type { Shift } from "./shift.js";
 
-const INBOX_ADDRESS = "#/patients";
+const INBOX_ADDRESS = "#/work-inbox";
 
 class TopBar extends Part {
   static override properties = { shift: { attribute: false }, pages: { attribute: false }, isInChart: { attribute: false }, isSearching: { state: true }, institution: { state: true } };
@@ -53,7 +53,8 @@ class TopBar extends Part {
   }
 
   override render(): TemplateResult {
-    const { open = 0, critical = 0, has_more: hasMore } = countWatcherOf(this.shift).counts ?? {};
+    const { counts, openCount: open } = countWatcherOf(this.shift);
+    const [critical, hasMore] = [counts?.ranks.critical, counts?.has_more];
     const openMenu = () => document.querySelector<HTMLElement & { open(): void }>("cs-navigation")?.open();
     return html`${this.#canSearch ? html`<button class="find-patient" aria-haspopup="dialog" aria-keyshortcuts="/" @click=${() => this.#openSearch()}>
         ${icon("search")}<span class="wide-only">${t("topBar.find")}</span>${shortcutsAreEnabled() ? html`<kbd aria-hidden="true">/</kbd>` : nothing}</button>` : nothing}

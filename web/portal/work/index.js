@@ -14,13 +14,14 @@ const replacement = async (shift, path) => (await import("./unknown-patient.ts")
 /** @type {import("../areas.js").Listed[]} */
 export const pages = [
   { name: "patients", element: "cs-patients", load: () => import("./patients.js") },
+  { name: "work-inbox", element: "cs-work-inbox", load: () => import("../inbox/page.ts") },
   { name: "chart", element: "cs-chart", load: () => import("../chart/clinician-page.ts"), group: "patients", isHidden: true, replacement },
   referralsPage,
   { name: "handover", element: "cs-handover", load: () => import("./handover.js") },
   { name: "deaths", element: "cs-deaths", load: () => import("../family/deaths-page.ts"), isFor: (_, shift) => isLicensed(shift), replacement },
   { name: "overdue", element: "cs-overdue", load: () => import("../overdue/page.ts"), group: "patients", isHidden: true },
   { name: "plans", element: "cs-plans", load: () => import("../care-plans/worklist-page.ts"), group: "patients", isHidden: true },
-  { name: "teams", element: "cs-teams", load: () => import("../inbox/teams-page.ts"), group: "patients", isHidden: true, isFor: (_, shift) => treatsPatients(shift) },
+  { name: "teams", element: "cs-teams", load: () => import("../inbox/teams-page.ts"), group: "work-inbox", isHidden: true, isFor: (_, shift) => treatsPatients(shift) },
   { name: "note", element: "cs-note", load: () => import("./note.js"), group: "patients", isHidden: true, replacement },
   { name: "glass", element: "cs-glass", load: () => import("./glass.js"), group: "patients", isHidden: true, replacement },
   { name: "correct", element: "cs-record-editor", load: () => import("../corrections/record-editor.ts"), group: "patients", isHidden: true, replacement },

@@ -111,6 +111,12 @@ class Note extends Page {
     }
   }
 
+  /** Records a note that has text, and returns whether nothing is left to record. */
+  async save() {
+    if (this.text.trim() && !this.recordedMs && !this.busy) await this.#record(new Event("submit"));
+    return !this.text.trim() || this.recordedMs > 0;
+  }
+
   view() {
     const { id, name, purpose } = this.whose;
     const heading = this.chart ? nothing : banner(this.whose);

@@ -1,7 +1,7 @@
-// The staff's start page: the patient search, the inbox, today's schedule, and the institution's own lists (`#/patients/Group/ward-3`).
+// The staff's start page: the patient search, the inbox's critical items, today's schedule, and the institution's own lists (`#/patients/Group/ward-3`).
 
 import { html, nothing } from "lit";
-import "../inbox/list.ts";
+import "../inbox/critical-items.ts";
 import { loadHook } from "../parts/hooks.ts";
 import { recordedDay, t } from "../parts/language.js";
 import { Page } from "../parts/page.js";
@@ -50,7 +50,7 @@ class Patients extends Page {
     return html`<cs-handover-waiting .shift=${this.shift} @settled=${() => (this.isSettled = true)}></cs-handover-waiting>
       <div class="find" role="search">${patientPicker({ shift: this.shift, isNetworkWide: true, pick: (patient) => patient && (location.hash = `#/chart/${patient.id}`) })}
         ${this.treatsPatients ? html`<p><a href="#/glass">${t("patients.emergency")}</a></p>` : nothing}</div>
-      <div class="day-work"><cs-work-inbox .shift=${this.shift}></cs-work-inbox><div>${this.schedule}
+      <div class="day-work"><cs-critical-items .shift=${this.shift}></cs-critical-items><div>${this.schedule}
       <cs-refusal .error=${this.listProblem}></cs-refusal>
       ${this.lists?.length && this.isSettled ? this.#listed() : nothing}
       ${this.lists && this.isSettled && this.treatsPatients ? html`<p><a class="button quiet" href="#/plans">${t("plans.title")}</a></p>` : nothing}</div></div>`;

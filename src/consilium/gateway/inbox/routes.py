@@ -1,6 +1,7 @@
 """The routes with which staff work through their inbox.
 
 GET  /staff/inbox                        list your items and your teams', with the critical ones first
+GET  /staff/inbox?order=danger           rank, search and filter the open ones, with one item for each blood draw
 GET  /staff/inbox/counts                 count the open ones; `marker` changes when any of them does
 GET  /staff/inbox/ID                     read one item
 POST /staff/inbox/ID/acknowledgement     {"version": N}
@@ -23,12 +24,14 @@ from consilium.database import inbox
 from consilium.database.following import due_name
 from consilium.database.inbox import Item, Part
 from consilium.formats.fhir.patient_details import name_of
+from consilium.formats.fhir.values import text
+from consilium.formats.results.ranking import agreed_birth_date
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
-from consilium.gateway.inbox import receipts
+from consilium.gateway.inbox import ranking, receipts
 from consilium.gateway.inbox.delivery import order_name_of
-from consilium.gateway.inbox.views import ItemView, Named, item_view, position_of_view, work_view
+from consilium.gateway.inbox.views import ItemView, Named, Rank, item_view, position_of_view, work_view
 from consilium.gateway.inbox.visibility import Visibility, hides_serious_result, roles_allow
 from consilium.gateway.rest.addresses import base_of
 from consilium.gateway.rest.authentication import TokenResolver
@@ -42,7 +45,8 @@ PATH: Final = f"{ROOT}/inbox"
 PAGE_ITEMS_MAX: Final = 100
 COUNTED_ITEMS_MAX: Final = 100
 SCANNED_ITEMS_MAX: Final = 2_000
-"""A page ends early after this many items, most of which the reader may not see."""
+"""A page ends early after this many items, most of which the reader may not see. A ranked list covers this many."""
+SEARCH_CHARS_MAX: Final = 200
 
 Feeds = Callable[[FhirRequester, str], Awaitable[Sequence[tuple[str, str, PendingWork]]]]
 """Returns the application, the kind and the description of the work that a requester may see, given the base URL."""
@@ -50,13 +54,26 @@ _Key = tuple[int, bytes]
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The parameters of a list. `cursor` is the previous page's `next`, and `patient` selects one account."""
+    """The parameters of a list. `cursor` is the previous page's `next`, and `patient` selects one account.
+
+    `rank`, `search` and `kind`, which separates several kinds by commas, need the order `danger`.
+    """
 
     state: Literal["open", "done"] = "open"
     owner: Literal["all", "me", "team"] = "all"
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ITEMS_MAX)] = 25
     cursor: Annotated[str, msgspec.Meta(pattern=r"\A([0-9]{1,18}-[0-9a-f]{32})?\Z")] = ""
     patient: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
+    order: Literal["newest", "danger"] = "newest"
+    rank: Rank | None = None
+    kind: Annotated[str, msgspec.Meta(pattern=r"\A[a-z,-]{0,400}\Z")] = ""
+    search: Annotated[str, msgspec.Meta(max_length=SEARCH_CHARS_MAX)] = ""
+
+    def __post_init__(self) -> None:
+        if self.order == "danger" and self.state == "done":
+            raise ValueError("only open items can be ordered by danger")
+        if self.order != "danger" and (self.rank or self.kind or self.search):
+            raise ValueError("`rank`, `kind` and `search` need `order=danger`")
 
 
 class Seen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -102,6 +119,8 @@ class InboxRoutes:
             raise Refused("gateway.bad_request", str(error)) from None
         position, _, last_id = query.cursor.partition("-")
         after = (int(position), bytes.fromhex(last_id)) if query.cursor else None
+        if query.order == "danger":
+            return await self._list_by_danger(request, requester, query, after)
         rows, scan_end = await self._scan(requester, query, after)
         keys: list[_Key] = [(row.item.position, row.id) for row in rows]
         views_by_key = dict(zip(keys, await self._views(requester, rows), strict=True))
@@ -117,6 +136,48 @@ class InboxRoutes:
         )
         return private_json_response({"items": views, "next": end and f"{end[0]}-{end[1].hex()}"})
 
+    async def _list_by_danger(
+        self, request: web.Request, requester: FhirRequester, query: Query, after: _Key | None
+    ) -> web.Response:
+        """Return a page of the ranked list. `totals` ignores the filter by rank, and `left_out` counts later pages."""
+        whole_list = msgspec.structs.replace(query, limit=SCANNED_ITEMS_MAX)
+        rows, scan_end = await self._scan(requester, whole_list, None)
+        work = await self._work(request, requester) if query.owner != "me" else []
+        views = [
+            view
+            for view in ranking.ranked([*await self._views(requester, rows), *work])
+            if query.patient in ("", view.patient.id)
+            and (not query.kind or view.kind in query.kind.split(","))
+        ]
+        if query.search:  # A search reads every patient's name, so each of their logs records it.
+            named_views = await self._disclose(requester, views, rows, "inbox")
+            views = [view for view in named_views if ranking.matches(view, query.search)]
+
+        def sort() -> list[tuple[_Key, ItemView]]:
+            with self._database.read() as transaction:
+                new_ids = ranking.newly_abnormal_ids(transaction, views)
+            entries = [
+                (ranking.sort_key(view, is_newly_abnormal=view.id in new_ids), view)
+                for view in views
+                if query.rank in (None, view.rank)
+            ]
+            return sorted(
+                (entry for entry in entries if after is None or entry[0] > after), key=lambda entry: entry[0]
+            )
+
+        entries = await self._database.query(sort)
+        page = [view for _, view in entries[: query.limit]]
+        end = entries[query.limit - 1][0] if len(entries) > query.limit else None
+        return private_json_response(
+            {
+                "items": page if query.search else await self._disclose(requester, page, rows, "inbox"),
+                "next": end and f"{end[0]}-{end[1].hex()}",
+                "totals": ranking.count_by_rank(views),
+                "left_out": ranking.count_by_rank([view for _, view in entries[query.limit :]]),
+                "is_truncated": len(rows) > SCANNED_ITEMS_MAX or scan_end is not None,
+            }
+        )
+
     async def _count(self, request: web.Request) -> web.Response:
         requester = await person(request, self._tokens)
         rows, scan_end = await self._scan(requester, Query(limit=COUNTED_ITEMS_MAX), None, is_count=True)
@@ -129,6 +190,7 @@ class InboxRoutes:
                 "open": len(views),
                 "critical": sum(view.is_critical for view in views),
                 "kinds": Counter(view.kind for view in views),
+                "ranks": ranking.count_by_rank(ranking.ranked(views)),
                 "marker": self._database.lookup("inbox.marker", msgspec.json.encode(views)).hex(),
                 "has_more": len(rows) > COUNTED_ITEMS_MAX or scan_end is not None,
             }
@@ -265,7 +327,7 @@ class InboxRoutes:
     async def _disclose(
         self, requester: FhirRequester, views: Sequence[ItemView], rows: Sequence[_Row], source: str
     ) -> list[ItemView]:
-        """Add the patients' names and deaths, and report the read to their logs."""
+        """Add the patients' names, birth dates and deaths, and report the read to their logs."""
         views, held_items, candidates = (
             list(views),
             {row.item.review_item: row.item for row in rows},
@@ -285,11 +347,16 @@ class InboxRoutes:
             replace(requester, scopes=UnrestrictedScopes()), patients, current_only=True
         )
         names = {chart.patient.hex(): name_of(entry.resource) for chart in charts for entry in chart}
+        birth_dates = {
+            chart.patient.hex(): agreed_birth_date(text(entry.resource.get("birthDate")) for entry in chart)
+            for chart in charts
+        }
         stages = await deaths.stages(self._services.session, self._database, patients)
         return [
             msgspec.structs.replace(
                 view,
                 patient=Named(view.patient.id, names.get(view.patient.id) or view.patient.name),
+                birth_date=birth_dates.get(view.patient.id, ""),
                 death=stages.get(bytes.fromhex(view.patient.id)),
             )
             for view in views

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Final, Literal, get_args
 
 import msgspec
 
@@ -10,6 +11,9 @@ from consilium.appkit.task_feed import PendingWork
 from consilium.database.inbox import Item, Part, position_of
 from consilium.formats.results.flags import is_abnormal
 from consilium.formats.results.ranking import Level, level_of
+
+Rank = Literal["critical", "abnormal", "todo", "normal"]
+RANKS: Final[tuple[Rank, ...]] = get_args(Rank)
 
 
 class PartView(msgspec.Struct, frozen=True):
@@ -31,6 +35,15 @@ class PartView(msgspec.Struct, frozen=True):
     is_late: bool = False
     previous_value: str = ""
     previous_flag: str = ""
+    is_heading: bool = False
+    """In a ranked list, whether the record is a report that only names the panel of the item's values."""
+
+
+class Member(msgspec.Struct, frozen=True):
+    """A stored item, and the version of it that a ranked item shows."""
+
+    id: str
+    version: int
 
 
 class Named(msgspec.Struct, frozen=True):
@@ -63,6 +76,11 @@ class ItemView(msgspec.Struct, frozen=True, kw_only=True):
     """The title of the order that the item answers, such as a panel's name."""
     review_item: int = 0
     """The review item that holds the results, if they are in no chart."""
+    birth_date: str = ""
+    rank: Rank | None = None
+    """Only a ranked list sets the rank, the stored items that an item joins, and the names of its panels."""
+    members: list[Member] = []
+    panels: list[str] = []
 
 
 def item_view(

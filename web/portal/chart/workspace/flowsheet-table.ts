@@ -32,7 +32,7 @@ function flagLetters(point: SeriesPoint): string {
 const remarksOf = ({ warnings, confirmed }: SeriesPoint): string[] => warnings.filter(({ code }) => confirmed || code !== "unconfirmed").map(({ text }) => text);
 
 /** Returns the newest recorded range, in the unit of its row. */
-function rangeText({ points }: Test): string {
+export function rangeText({ points }: Pick<Test, "points">): string {
   const { low = null, high = null, referenceRange = "" } = points.findLast((point) => point.referenceRange) ?? {};
   const [from, to] = [low, high].map((limit) => (limit === null ? "" : number(Number(limit.toPrecision(6)))));
   // A range that was recorded as "<5" keeps its own words, because its limit is not normal.

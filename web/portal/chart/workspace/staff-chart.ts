@@ -1,14 +1,11 @@
 // The base class of the elements that show a chart to staff. Its lists have one line for each fact, whichever hospitals recorded it.
 
 import { withOutsideRecords } from "../../../clinical/outside-records.ts";
-import { addTexts, locale } from "../../parts/language.js";
+import { locale } from "../../parts/language.js";
 import type { ClinicianSource } from "../../records/clinician-source.ts";
 import type { ChartContext } from "../context.ts";
 import { DescribedChart } from "../described-chart.ts";
-import de from "./texts/de.ts";
-import en from "./texts/en.ts";
-
-addTexts({ en, de });
+import "./texts.ts";
 
 export class StaffChart extends DescribedChart<ClinicianSource> {
   protected override adapt(context: ChartContext): ChartContext {

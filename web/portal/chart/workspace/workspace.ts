@@ -4,6 +4,8 @@ import { html, nothing, type PropertyDeclarations, type TemplateResult } from "l
 import { keyed } from "lit/directives/keyed.js";
 import { repeat } from "lit/directives/repeat.js";
 import type { Category } from "../../../clinical/index.ts";
+import { valuesTable } from "../../inbox/values.ts";
+import { actionButton } from "../../parts/action-button.ts";
 import { icon } from "../../parts/icons.ts";
 import { t } from "../../parts/language.js";
 import "../../records/chart-reason.ts";
@@ -192,11 +194,14 @@ class Workspace extends StaffChart {
   }
 
   #summary(): TemplateResult {
-    const { context, additions: { inboxRecordIds = [], lastVisitMs } } = this;
+    const { context, additions: { inboxRecordIds = [], lastVisitMs, openItems } } = this;
     const links = this.#links;
     const fromInbox = inboxRecordIds.flatMap((recordId) => context.chart.entry(recordId) ?? []);
     const isIncomplete = fromInbox.length < inboxRecordIds.length && !context.source.loading;
-    return html`${inboxRecordIds.length ? card(context, "fromInbox", html`${entryList(context, fromInbox)}
+    const waiting = (openItems?.items ?? []).filter(({ parts }) => parts.some(({ record }) => inboxRecordIds.includes(record))).map((item) => html`
+      <div class="waiting-item">${valuesTable(item, context)}
+        ${actionButton({ label: t("flowsheet.acknowledge"), subject: item.order || item.parts[0].title, run: (key) => openItems!.acknowledge(item, key) })}</div>`);
+    return html`${inboxRecordIds.length ? card(context, "fromInbox", html`${waiting}${entryList(context, fromInbox)}
         ${isIncomplete ? html`<p class="empty">${t("chart.fromInbox.missing")}</p>` : nothing}`) : nothing}
       <cs-news-card .context=${context} .links=${links} .isFirstVisit=${lastVisitMs === null}></cs-news-card>
       <div class="summary-cards">

@@ -18,7 +18,7 @@ export default {
   "demo.step.admit": "Aufnehmen",
   "demo.step.admit.text": "St. Anna nimmt {name} auf und misst ein Kalium von 6,9 mmol/L. Die Klinik sendet zwei HL7-v2-Nachrichten. Willigen Sie zuerst oben ein, sonst erfährt Dr. Lee nichts.",
   "demo.step.acknowledge": "Den Befund bestätigen",
-  "demo.step.acknowledge.text": "Dr. Lee ist ihre Hausärztin, daher steht der kritische Befund oben im Posteingang. Öffnen Sie ihn, kehren Sie zu „Heute“ zurück und wählen Sie „Bestätigen“.",
+  "demo.step.acknowledge.text": "Dr. Lee ist ihre Hausärztin, daher steht der kritische Befund oben im Posteingang. Wählen Sie ihn aus und dann „Bestätigen und weiter“.",
   "demo.step.refer": "Überweisen",
   "demo.step.refer.text": "Wählen Sie in der Akte „Überweisen“, und bitten Sie St. Anna um einen Termin in der Nierenambulanz.",
   "demo.step.permit": "Zugriff erlauben",

@@ -18,7 +18,7 @@ export default {
   "demo.step.admit": "Admit her",
   "demo.step.admit.text": "St. Anna admits {name} and measures a potassium of 6.9 mmol/L. Its systems send two HL7 v2 messages. Give her consent above first, or Dr. Lee is told nothing.",
   "demo.step.acknowledge": "Acknowledge the result",
-  "demo.step.acknowledge.text": "Dr. Lee is her family doctor, so the critical result is at the top of the inbox. Open it, return to “Today”, and choose “Acknowledge”.",
+  "demo.step.acknowledge.text": "Dr. Lee is her family doctor, so the critical result is at the top of the inbox. Select it, and choose “Acknowledge and next”.",
   "demo.step.refer": "Refer her",
   "demo.step.refer.text": "Choose “Refer” in the chart, and ask St. Anna for a visit to its kidney clinic.",
   "demo.step.permit": "Give access",

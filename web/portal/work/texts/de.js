@@ -2,6 +2,8 @@
 
 export default {
   "menu.messages": "Nachrichten",
+  "work-inbox.nav": "Posteingang",
+  "work-inbox.title": "Posteingang",
   "patients.nav": "Heute",
   "patients.title": "Heute",
   "patients.lists": "Heutige Listen",

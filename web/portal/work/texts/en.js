@@ -2,6 +2,8 @@
 
 export default {
   "menu.messages": "Messages",
+  "work-inbox.nav": "Inbox",
+  "work-inbox.title": "Inbox",
   "patients.nav": "Today",
   "patients.title": "Today",
   "patients.lists": "Today's lists",

@@ -25,11 +25,11 @@ ACTIONS: Final = (
     Action("dispense", "patient", "medicines"),
     Action("dispense", "pharmacist", "fill"),
     Action("log", "patient", "access"),
-    Action("acknowledge", "doctor", "patients"),
+    Action("acknowledge", "doctor", "work-inbox"),
     Action("refer", "doctor", "chart/{patient}"),
     Action("permit", "patient", "my-referrals"),
     Action("answer", "specialist", "referrals"),
-    Action("reply", "doctor", "patients"),
+    Action("reply", "doctor", "work-inbox"),
 )
 """The receipt and the admission need no login. The steps' texts are in `web/portal/demo/texts`."""
 

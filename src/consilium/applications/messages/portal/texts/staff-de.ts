@@ -1,5 +1,5 @@
 export default {
-  "inbox.nav": "Posteingang",
+  "inbox.nav": "Unterhaltungen",
   "inbox.title": "Nachrichten von Patienten",
   "inbox.back": "Zurück zum Posteingang",
   "inbox.none": "Es gibt keine offenen Unterhaltungen.",

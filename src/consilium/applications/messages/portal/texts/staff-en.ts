@@ -1,5 +1,5 @@
 export default {
-  "inbox.nav": "Inbox",
+  "inbox.nav": "Conversations",
   "inbox.title": "Messages from patients",
   "inbox.back": "Back to the inbox",
   "inbox.none": "There are no open conversations.",
