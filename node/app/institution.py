@@ -7,9 +7,11 @@ directory and private data.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any
+
+import structlog
 
 from consilium.appkit import plugins
 from consilium.appkit.node_jobs import NodeContext
@@ -55,6 +57,8 @@ from consilium.node.services.submitter import Submitter
 from consilium.runtime.jobs import BackgroundJob, Service
 from consilium.storage.chain import ChainStore
 from consilium.storage.vault.anchors import AnchorIndex
+
+_log = structlog.get_logger("node")
 
 
 class Institution:
@@ -136,6 +140,7 @@ class Institution:
             clear_other_stores=self._remove_expired,
             erase_patient=None if resources.wallet is None else self._erase_patient,
             erase_copies=self._erase_copies,
+            erase_notices=self._erase_notices,
             limits=CustodyLimits(
                 config.storage.unanchored_grace_s * 1_000,
                 config.custodian.release_staleness_max_ms,
@@ -372,6 +377,18 @@ class Institution:
             from consilium.node.app.erasures import erase_copies
 
             erase_copies(self.database(), self._chain, patient)
+
+    def _erase_notices(self, patient: bytes, record_ids: Collection[bytes]) -> None:
+        """Remove records from the inbox, which keeps their values although no reader may open them any more."""
+        if self.database is not None and self.database.was_created:
+            from consilium.database import inbox
+
+            try:
+                (database := self.database()).prepare(inbox.SCHEMA)
+                with database.write() as transaction:
+                    inbox.erase_copies(transaction, patient, frozenset(record_ids).__contains__)
+            except Refused as refusal:  # Replication must go on. The records' own erasure removes them later.
+                _log.warning("erasure.notices_kept", code=refusal.code)
 
     def _remove_expired(self) -> None:
         """Remove erased patients' emergency summaries, expired deposits, and expired entries of the lookup log."""

@@ -8,7 +8,7 @@ that hides erased data. A node without an institution wallet (an observer) only 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -87,6 +87,7 @@ class Custody:
 
     `key` is this node's key. `clear_other_stores` removes erased patients' data from other stores, such as emergency
     summaries. `erase_patient` and `erase_copies` apply whole and partial erasures to the institution's database.
+    `erase_notices` removes the parts that an erasure has missed from its inbox.
     """
 
     def __init__(
@@ -106,6 +107,7 @@ class Custody:
         freshness: FreshnessCheck,
         erase_patient: Callable[[bytes], object] | None = None,
         erase_copies: Callable[[bytes], object] = lambda patient: None,
+        erase_notices: Callable[[bytes, Collection[bytes]], object] = lambda patient, record_ids: None,
         next_block: Callable[[], asyncio.Event] = asyncio.Event,
         describe_peer: Callable[[bytes], str] = lambda peer: "",
     ) -> None:
@@ -126,7 +128,8 @@ class Custody:
 
         def note_request(erasure_id: bytes) -> None:
             lost_erasures.requests.note(erasure_id)
-            withheld_parts.note_request(erasure_id)
+            if follow_up := withheld_parts.note_request(erasure_id):
+                erase_notices(follow_up.patient, follow_up.records or ())
 
         self._eraser = Eraser(
             institution=institution,

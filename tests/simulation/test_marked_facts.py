@@ -12,7 +12,8 @@ from tests.support.suites import PROJECT
 pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.timeout(900)]
 
 
-def test_readers_lose_the_chosen_facts_and_keep_all_others():
-    command = [sys.executable, "-m", marked_facts.__name__, "1"]
+@pytest.mark.parametrize("seed", [1, 4])
+def test_readers_lose_the_chosen_facts_and_keep_all_others(seed):
+    command = [sys.executable, "-m", marked_facts.__name__, str(seed)]
     output = subprocess.run(command, cwd=PROJECT, stdout=subprocess.PIPE, text=True, check=True).stdout
     assert json.loads(output.splitlines()[-1]) == {"faults": [], "errors": None}

@@ -31,15 +31,17 @@ class WithheldParts:
             else:
                 self._follow_up_ids |= dict.fromkeys(follow_up.records or (), follow_up_id)
 
-    def note_request(self, erasure_id: bytes) -> None:
-        """Withhold a request's records if it is an author's follow-up of an executed erasure. This blocks."""
+    def note_request(self, erasure_id: bytes) -> Erasure | None:
+        """Withhold a request's records, and return it, if it is an author's follow-up of an erasure. This blocks."""
         state = self._chain.state
         if (follow_up := self._waiting(state, erasure_id)) is None or follow_up.basis != follow_ups.CERTAIN:
-            return
+            return None
         parent = follow_ups.parent_of(state, erasure_id, follow_up)
-        if parent is not None and follow_up.requested_by in parent.holders:
-            self._rows.put(erasure_id, b"")
-            self._follow_up_ids |= dict.fromkeys(follow_up.records or (), erasure_id)
+        if parent is None or follow_up.requested_by not in parent.holders:
+            return None
+        self._rows.put(erasure_id, b"")
+        self._follow_up_ids |= dict.fromkeys(follow_up.records or (), erasure_id)
+        return follow_up
 
     def is_withheld(self, state: StateReader, record_id: bytes, reader: bytes) -> bool:
         """Return whether a reader must not get a record. For any other record, this costs one dictionary lookup."""

@@ -32,9 +32,12 @@ from consilium.formats.fhir.urn_targets import UrnTargets
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import Tables
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 PURPOSE: Final = "TREAT"
 READ_TIMEOUT_S: Final = 60.0
+QUEUE_WAIT_S: Final = 10.0
+QUEUE_POLL_S: Final = 0.1
 COPY_WAIT_S: Final = 1.0
 _DELETED: Final = ("urn:consilium:written", "deleted")
 _PATIENT_SUPPLIED_TYPES: Final = ("AllergyIntolerance", "Immunization", "MedicationStatement", "Observation")
@@ -65,6 +68,7 @@ async def advise(
     async def read_account(account: bytes) -> list[bytes] | None:
         # This read comes first, so that an entry which reaches the ledger meanwhile is found at least once.
         waiting_records = await _waiting_records(session, node, account)
+        is_queue_empty = await _wait_for_queue(session, node, account)
         try:
             async with asyncio.timeout_at(deadline_s):
                 record_entries, scope = await asyncio.gather(
@@ -91,7 +95,7 @@ async def advise(
             decoded_records = _with_waiting(decoded_records, waiting_records, entries)
         records.extend(decoded_records if account == patient else _from_linked_account(decoded_records))
         gaps.extend([checks.OWN_RECORDS_ONLY] * (not scope.has_all_general))
-        gaps.extend([checks.MISSING_RECORDS] * (not is_complete))
+        gaps.extend([checks.MISSING_RECORDS] * (not (is_complete and is_queue_empty)))
         return [
             *(link.other for link in links if link.stands),
             *await _merged_accounts(session, node, account),
@@ -127,6 +131,22 @@ async def _merged_accounts(session: Session, node: Node | None, account: bytes) 
         return ()
     store = LazyStore(StoreLocation.of(session, node, "account_links"), people.__name__)
     return await store.run(lambda transaction: people.person_in(transaction, account).merged)
+
+
+async def _wait_for_queue(session: Session, node: Node | None, patient: bytes) -> bool:
+    """Return True once the ledger has the patient's records from the ingestion queue, or False after a short wait."""
+    if node is None or (folder := folder_of(node)) is None:
+        return True
+    from consilium.database import queued_patients
+    from consilium.database.layout import ID_FILE
+
+    if not (folder / ID_FILE).exists():
+        return True
+    store = LazyStore(StoreLocation.of(session, node, "queued_patients"), queued_patients.__name__)
+    return not await Retry(first_s=QUEUE_POLL_S, within_s=QUEUE_WAIT_S).poll(
+        lambda: store.run(lambda transaction: queued_patients.has_queued_parts(transaction, patient)),
+        until=lambda is_queued: not is_queued,
+    )
 
 
 async def _waiting_records(session: Session, node: Node | None, patient: bytes) -> list[ChartRecord]:
