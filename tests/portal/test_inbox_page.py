@@ -182,7 +182,6 @@ async def clear_by_keyboard(inbox):
     page, ranks = inbox.page, []
     items_by_id = {item["id"]: item for item in await inbox.items()}
     assert len(items_by_id) == ITEM_COUNT
-    await page.evaluate(WATCH_SCREEN)
     while items_by_id:
         item_id = await page.locator(".item-row[aria-current=true]").get_attribute("data-item")
         item, row = items_by_id.pop(item_id), page.locator(f"[data-item='{item_id}']")
@@ -233,11 +232,21 @@ async def acknowledge_together_and_in_the_chart(inbox, patient):
     await expect(inbox.pane).to_contain_text("You have acknowledged 2 results.")
     assert [item["rank"] for item in await inbox.items()] == ["abnormal", "normal"]
     await page.keyboard.press("j")
+
+    # Another value of the same blood draw arrives, which the doctor must read before he acknowledges the item.
+    feed = ward_records.Feed(bytes.fromhex(patient), datetime.now().astimezone())
+    feed.result("Urea nitrogen", 61, 0.9, **feed.order("Urea nitrogen", doctor))
+    await network.institutions[DemoSite.HOSPITAL].send(feed.bundle())
+    await expect(inbox.problem).to_contain_text("This item has changed.")
+    await inbox.acknowledge()
+    await expect(inbox.pane).to_contain_text("61 mg/dL")
+    assert len((await inbox.items())[0]["members"]) == 2
+
     await page.get_by_role("link", name="Open chart").click()
-    waiting = page.locator(".waiting-item")
-    await expect(waiting).to_contain_text("3.9 mg/dL")
-    await waiting.get_by_role("button", name="Acknowledge").click()
-    await expect(waiting).to_have_count(0)
+    for value in ("3.9 mg/dL", "61 mg/dL"):
+        waiting = page.locator(".waiting-item", has_text=value)
+        await waiting.get_by_role("button", name="Acknowledge").click()
+        await expect(waiting).to_have_count(0)
     assert [item["rank"] for item in await inbox.items()] == ["normal"]
 
 
@@ -266,6 +275,7 @@ async def test_a_doctor_clears_74_items_by_keyboard_and_sees_every_abnormal_valu
         await expect(inbox.pane).to_be_focused()
         await page.keyboard.press("k")
 
+        await page.evaluate(WATCH_SCREEN)
         await act_beside_the_item(inbox)
         patient = (await inbox.items())[0]["patient"]["id"]
         ranks = await clear_by_keyboard(inbox)

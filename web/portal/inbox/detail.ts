@@ -75,7 +75,7 @@ class ItemLayout extends StaffChart {
       if (!field) return;
       changes.disconnect();
       field.focus();
-      section.scrollIntoView({ block: "nearest" });
+      field.scrollIntoView({ block: "nearest" });
     });
     changes.observe(section, { childList: true, subtree: true });
     this.isWriting = true;

@@ -76,8 +76,9 @@ def _is_heading(part: PartView, sample_times_ms: Collection[int]) -> bool:
     """Return whether a report only names a panel. A date without a time cannot tie it to the item's values."""
     if part.type != "DiagnosticReport" or part.value or part.flag or part.change or part.is_critical:
         return False
-    is_date = datetime.fromtimestamp(max(0, part.time_ms) / 1000, strict.date_zone()).time() == time()
-    return part.time_ms > 0 and part.time_ms in sample_times_ms and not is_date
+    if part.time_ms not in sample_times_ms or not 0 < part.time_ms < 1 << _TIME_BITS:
+        return False
+    return datetime.fromtimestamp(part.time_ms / 1000, strict.date_zone()).time() != time()
 
 
 def _rank_of(view: ItemView) -> Rank:

@@ -81,6 +81,12 @@ def test_a_report_needs_reading_unless_it_only_names_the_panel(report, rank):
     assert ranking.ranked([view("a", SODIUM, report)])[0].rank == rank
 
 
+@pytest.mark.parametrize("time_ms", [0, -(10**14), 10**15])
+def test_a_report_without_a_plausible_time_needs_reading(time_ms):
+    parts = (replace(part, time_ms=time_ms) for part in (SODIUM, REPORT))
+    assert ranking.ranked([view("a", *parts)])[0].rank == "abnormal"
+
+
 @pytest.mark.parametrize(("earlier_flag", "is_new"), [("N", True), ("L", True), ("H", False)])
 async def test_a_value_is_newly_abnormal_unless_its_last_notice_had_the_same_flag(
     database, earlier_flag, is_new
