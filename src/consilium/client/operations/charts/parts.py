@@ -64,6 +64,29 @@ async def family_of(
     return family
 
 
+async def parts_of(
+    session: Session, patient: bytes, record_ids: Collection[bytes], *, with_binaries: bool = True
+) -> list[bytes]:
+    """Return the files, listings and content records of these records, including those that other records share.
+
+    `family_of` also finds their results and originals.
+
+    Args:
+        session: The session of the patient, a representative or the author.
+        patient: The patient's id.
+        record_ids: The records, each of which stands for all its versions.
+        with_binaries: Whether to include the Binaries to which their attachments refer.
+
+    Returns:
+        The ids of the parts that are not erased.
+
+    Raises:
+        Refused: `rpc.*` if a record cannot be read at present.
+    """
+    family = await family_of(session, patient, record_ids, only_content=not with_binaries)
+    return sorted(family.content.union(family.files if with_binaries else ()).difference(record_ids))
+
+
 class _Reader:
     """Adds the links of the records that a session may read to a chart."""
 
