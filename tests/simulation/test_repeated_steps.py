@@ -293,6 +293,7 @@ TESTED_ELSEWHERE = {
 }
 NOT_A_STEP = {
     "access.request": "Each attempt is a read of its own, and the patient sees each one.",
+    "consent.revoke": "Only a patient's choice to withhold records passes consents to revoke to the shared function.",
     "devices.plan": "Only a request submits it, through the class that the job also uses.",
     "managed.countersign": "It only accompanies another operation.",
 }

@@ -193,3 +193,23 @@ def test_unconfirmed_records_join_their_line_but_never_end_it_or_hide_another_do
         ],
         [["Albuterol", "daily", ["oak"]]],
     ]
+
+
+def test_a_cancelled_or_undated_result_does_not_displace_a_critical_one(shown):
+    critical = result("Potassium", 6.8, "2027-01-03T08:00:00Z", "HH")
+    undated, cancelled = (
+        result("Potassium", 4.1, None, recorded="2027-01-04"),
+        result("Potassium", 0, "2027-01-03T09:00:00Z"),
+    )
+    cancelled["resource"]["status"] = "cancelled"
+    for other in (undated, cancelled):
+        assert shown(critical, other)["results"] == ["Potassium 6.8"]
+
+
+@pytest.mark.parametrize(("material", "row_count"), [("Urine", 2), ("Serum", 1)])
+def test_another_specimen_has_a_row_of_its_own_unless_it_is_blood(shown, material, row_count):
+    specimen = {"resourceType": "Specimen", "id": "sample", "type": {"text": material}}
+    other = result(
+        "Glucose", 60, "2027-01-03T08:10:00Z", contained=[specimen], specimen={"reference": "#sample"}
+    )
+    assert len(shown(result("Glucose", 90, "2027-01-03T08:00:00Z"), other)["rows"]) == row_count

@@ -29,6 +29,8 @@ export interface Described<R extends ChartRecord = ChartRecord> {
   standing: Standing;
   /** The value of an observation, followed by its components. */
   measurements: Measurement[];
+  /** A result's specimen types and body site, in lower case. */
+  materials: string[];
 }
 
 /** Elements that every entry shows elsewhere, or that only identify the resource or its patient. */
@@ -255,5 +257,8 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
     incomplete: warnings.some(({ code }) => code === "incomplete" || code === "modifier"),
     get searchText() { return (searchText ??= fold(distinct(searchable()).join(" "))); },
   };
-  return { entry, resource, title, standing, measurements };
+  const specimens = list(resource.specimen).map((reference) => context.references.resolve(record, reference)?.resource ?? {});
+  const concepts = type === "Observation" ? [resource.bodySite, ...specimens.map((specimen) => specimen.type)] : [];
+  const materials = concepts.filter(Boolean).map((concept) => conceptText(context, concept).toLowerCase());
+  return { entry, resource, title, standing, measurements, materials };
 }

@@ -17,16 +17,17 @@ const RECENT_MEDICINES_MS = 30 * DAY_MS;
 export const latest = ({ points }: Pick<Test, "points">): SeriesPoint => points[points.length - 1];
 
 /** A value is normal only if its sender says so, or if it lies in a recorded range. */
-export function levelOf({ interpretation, value, low, high }: SeriesPoint): ResultLevel {
+export function levelOf({ interpretation, value, low, high, referenceRange }: SeriesPoint): ResultLevel {
   if (interpretation) return interpretation.level === "other" ? "unflagged" : interpretation.level;
+  if (/^[<>](?! ?=)/.test(referenceRange) && (value === low || value === high)) return "unflagged";
   return value !== null && (low !== null || high !== null) && value >= (low ?? value) && value <= (high ?? value) ? "normal" : "unflagged";
 }
 
 export const isAlarming = (point: SeriesPoint): boolean => ["critical", "abnormal"].includes(levelOf(point));
 
-/** Returns the value that stands for a test. It is the latest, unless that is unconfirmed and would hide a more alarming one. */
+/** Returns the value that stands for a test. It is the latest, unless that is unconfirmed, undated or cancelled, and would hide a more alarming one. */
 export function leadingPoint(test: Test): SeriesPoint {
-  const [newest, confirmed] = [latest(test), test.points.findLast((point) => point.confirmed)];
+  const [newest, confirmed] = [latest(test), test.points.findLast((point) => point.confirmed && !point.isUndated && !point.isCancelled)];
   return confirmed && isAlarming(confirmed) && (!isAlarming(newest) || RANKS[levelOf(confirmed)] < RANKS[levelOf(newest)]) ? confirmed : newest;
 }
 

@@ -31,6 +31,7 @@ const FACTORS: Record<string, number>[] = [
 /** These factors are rounded, so a flowsheet does not use them. */
 const PRESSURE_FACTORS: Record<string, number> = { "mm[Hg]": 1, mmHg: 1, "mm Hg": 1, kPa: 7.50062 };
 const GLUCOSE_FACTORS: Record<string, number> = { "mg/dL": 1, "mmol/L": 18.016 };
+const BLOOD = /blood|serum|plasma|blut|^(bld|bldv|ser|plas)$/;
 const CELSIUS = ["Cel", "°C"];
 const FAHRENHEIT = ["[degF]", "°F"];
 
@@ -65,7 +66,9 @@ function testKey({ item, measurement, isStrict }: Result): string {
   const focus = objects(item.resource.focus).map((target) => ` ${text(target.reference) || text(target.display)}`).join("");
   // The results for different genes share a code.
   const gene = isGenetic(item.resource) ? ` ${item.entry.title} ${geneOf(item.resource)}` : "";
-  return parent + (group && group !== "bloodPressure" ? group : identity(measurement.code)) + focus + gene;
+  // One code serves the cultures of blood and urine. Most laboratories leave out the specimen if it is blood.
+  const materials = isStrict && item.entry.category === "results" ? item.materials.filter((material) => !BLOOD.test(material)).map((material) => ` ${material}`).join("") : "";
+  return parent + (group && group !== "bloodPressure" ? group : identity(measurement.code)) + focus + gene + materials;
 }
 
 /** Returns a value's number in a row's unit. A value without a number, or with a comparator in another unit, keeps its whole text. */
@@ -90,7 +93,7 @@ function pointOf(formats: Formats, result: Result, unit: string): SeriesPoint {
     recordId: entry.recordId, source: entry.source, confirmed: entry.confirmed, date: dateOf(item),
     value: isExact ? inUnit(quantity) : null, text: measurement.value, readable: measurement.readable,
     referenceRange: measurement.referenceRange, low: inUnit(limits.low), high: inUnit(limits.high),
-    interpretation: measurement.interpretation, warnings, ...(result.isStrict && { ...amountOf(formats, result, unit), isUndated: !entry.date }),
+    interpretation: measurement.interpretation, warnings, ...(result.isStrict && { ...amountOf(formats, result, unit), isUndated: !entry.date, isCancelled: entry.status?.code === "cancelled" }),
   };
 }
 

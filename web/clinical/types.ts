@@ -291,6 +291,7 @@ export interface SeriesPoint {
   isConverted?: boolean;
   /** In a flowsheet, true if `date` says only when the value was stored. */
   isUndated?: boolean;
+  isCancelled?: boolean;
   /** The limits of the reference range, in the unit of the series. */
   low: number | null;
   high: number | null;

@@ -112,6 +112,7 @@ class Part(msgspec.Struct, frozen=True):
         is_unclear: Whether the result could be critical, for example because its flag is unknown.
         is_late: Whether the result arrived more than seven days after its clinical time.
         previous: The value that a correction has replaced.
+        needs_reading: Whether a result is unfinished, or says more than its value, in a comment or a file.
     """
 
     title: str
@@ -129,6 +130,7 @@ class Part(msgspec.Struct, frozen=True):
     is_unclear: bool = False
     is_late: bool = False
     previous: PreviousValue | None = None
+    needs_reading: bool = False
 
     @property
     def needs_person(self) -> bool:

@@ -26,6 +26,7 @@ export interface ItemPart {
   /** The end of a stay. */
   end_ms?: number;
   /** Whether the record is a report that only names the panel of the item's values. */
+  needs_reading?: boolean;
   is_heading?: boolean;
 }
 

@@ -38,6 +38,7 @@ export function valuesTable(item: Item, context?: ChartContext): TemplateResult 
     const replaced = [part.previous_value, part.previous_flag && part.previous_flag !== "N" && flagText(part.previous_flag)].filter(Boolean).join(", ");
     const remarks = [
       part.previous_value && t("today.previous", { value: replaced }), LIMIT_FLAGS.includes(part.flag) && flagText(part.flag), hasSeveralTimes && part.time_ms && clockAt(part.time_ms),
+      ...(point?.warnings ?? []).filter(({ code }) => ["status", "specimen", "modifier"].includes(code)).map((warning) => warning.text),
     ].filter(Boolean);
     return html`<tr class=${part.level ?? ""} ?data-finding=${isFinding(part)}>
       <th scope="row"><bdi class=${part.change === "withdrawn" ? "voided" : ""}>${part.title || t("today.untitled")}</bdi></th>

@@ -68,6 +68,7 @@ def notices_of(entry: Entry, *, is_sensitive: bool, ranking: Ranking = rank) -> 
             is_sensitive=is_sensitive,
             change="corrected" if stage_of(resource) is Stage.CORRECTED else "",
             digest=hashlib.sha256(msgspec.json.encode(identity)).digest()[:DIGEST_BYTES],
+            needs_reading=entry.type in RESULT_TYPES and _needs_reading(resource),
         )
 
     title = _title(resource)
@@ -171,3 +172,8 @@ def _is_letter(document: Resource) -> bool:
     is_picture = all(media_type.startswith("image/") for media_type in media_types)
     is_message = original_bytes(document).lstrip(b"\xef\xbb\xbf\x0b\r\n ").startswith(_HL7_HEADERS)
     return not (is_message or _HEALTH_CARD in media_types or (is_picture and not codes(document.get("type"))))
+
+
+def _needs_reading(result: Resource) -> bool:
+    has_own_content = any(result.get(name) for name in ("note", "presentedForm", "media"))
+    return has_own_content or stage_of(result) is Stage.PRELIMINARY

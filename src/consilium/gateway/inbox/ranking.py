@@ -76,7 +76,7 @@ def _is_heading(part: PartView, sample_times_ms: Collection[int]) -> bool:
     """Return whether a report only names a panel. A date without a time cannot tie it to the item's values."""
     if part.type != "DiagnosticReport" or part.value or part.flag or part.change or part.is_critical:
         return False
-    if part.time_ms not in sample_times_ms or not 0 < part.time_ms < 1 << _TIME_BITS:
+    if part.needs_reading or part.time_ms not in sample_times_ms or not 0 < part.time_ms < 1 << _TIME_BITS:
         return False
     return datetime.fromtimestamp(part.time_ms / 1000, strict.date_zone()).time() != time()
 
@@ -86,7 +86,10 @@ def _rank_of(view: ItemView) -> Rank:
         return "critical"
     if view.kind not in _RESULT_KINDS and not view.review_item:
         return "todo"
-    is_normal = all(part.is_heading or (part.level == "normal" and not part.change) for part in view.parts)
+    is_normal = all(
+        part.is_heading or (part.level == "normal" and not (part.change or part.needs_reading))
+        for part in view.parts
+    )
     return "normal" if is_normal else "abnormal"
 
 

@@ -35,6 +35,7 @@ class PartView(msgspec.Struct, frozen=True):
     is_late: bool = False
     previous_value: str = ""
     previous_flag: str = ""
+    needs_reading: bool = False
     is_heading: bool = False
     """In a ranked list, whether the record is a report that only names the panel of the item's values."""
 
@@ -111,6 +112,7 @@ def item_view(
                 part.is_late,
                 part.previous.value if part.previous else "",
                 part.previous.flag if part.previous else "",
+                part.needs_reading,
             )
             for part in sorted(parts, key=_urgency)
         ],

@@ -1,6 +1,7 @@
 """The ranked list begins with the most dangerous item, and shows one blood draw as one item."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 from consilium.database import following
 from consilium.database.inbox import Item, Part
 from consilium.gateway.inbox import ranking
+from consilium.gateway.inbox.notices import notices_of
 from consilium.gateway.inbox.views import Member, item_view
 from tests.unit.gateway.inbox.fixtures import CREATININE, result
 from tests.unit.gateway.inbox.practice import ADA, BEN, FAMILY_DOCTOR, LEE, MOSS, NOW, NOW_MS, Practice
@@ -99,3 +101,32 @@ async def test_a_value_is_newly_abnormal_unless_its_last_notice_had_the_same_fla
     (item,) = practice.items()
     views = ranking.ranked([item_view(b"a", item, item.parts, {}, "")])
     assert bool(practice.do(ranking.newly_abnormal_ids, views)) == is_new
+
+
+@pytest.mark.parametrize(
+    "elements",
+    [
+        {
+            "resourceType": "DiagnosticReport",
+            "status": "final",
+            "presentedForm": [{"url": "Binary/cytology"}],
+        },
+        {"resourceType": "Observation", "status": "preliminary", "valueString": "No growth"},
+        {
+            "resourceType": "Observation",
+            "status": "final",
+            "valueString": "5",
+            "note": [{"text": "Repeat soon"}],
+        },
+    ],
+)
+def test_a_result_that_needs_reading_is_not_acknowledged_with_the_normal_ones(elements):
+    resource = {"code": {"text": "Test"}, "interpretation": [{"text": "Normal"}], **elements}
+    entry = SimpleNamespace(
+        resource=resource, type=resource["resourceType"], record=b"4", author=b"a", deleted=False
+    )
+    (part,) = notices_of(entry, is_sensitive=False).values()
+    (draw,) = ranking.ranked(
+        [view("a", SODIUM, replace(part, time_ms=SODIUM.time_ms, flag=part.value and "N"))]
+    )
+    assert (draw.rank, draw.panels) == ("abnormal", [])

@@ -33,10 +33,12 @@ const remarksOf = ({ warnings, confirmed }: SeriesPoint): string[] => warnings.f
 
 /** Returns the newest recorded range, in the unit of its row. */
 export function rangeText({ points }: Pick<Test, "points">): string {
-  const { low = null, high = null, referenceRange = "" } = points.findLast((point) => point.referenceRange) ?? {};
+  const { low = null, high = null, referenceRange = "", isConverted } = points.findLast((point) => point.referenceRange) ?? {};
   const [from, to] = [low, high].map((limit) => (limit === null ? "" : number(Number(limit.toPrecision(6)))));
   // A range that was recorded as "<5" keeps its own words, because its limit is not normal.
-  if (/^[<>]/.test(referenceRange) || (!from && !to)) return referenceRange;
+  const comparator = /^[<>]=?/.exec(referenceRange)?.[0];
+  if (isConverted && (comparator || (!from && !to))) return (from || to) && `${comparator}${from || to}`;
+  if (comparator || (!from && !to)) return referenceRange;
   return from && to ? `${from}–${to}` : from ? `≥ ${from}` : `≤ ${to}`;
 }
 

@@ -131,7 +131,9 @@ class ResultsPage extends Part {
   /** Offers the first result in the inbox. It repeats every value that is not normal, because the filters may hide it in the table. */
   #waitingItem(): unknown {
     const isAboutResults = ({ parts, application }: Item) => !application && parts.length > 0
-      && parts.every(({ record }) => ["results", "vitals"].includes(this.context.chart.entry(record)?.category ?? ""));
+      && parts.every(({ record }) => ["results", "vitals"].includes(this.context.chart.entry(record)?.category ?? ""))
+      // This line cannot show a report's file, so such an item stays in the inbox.
+      && parts.every(({ value, flag, needs_reading: needsReading }) => value || !(flag || needsReading));
     const item = this.openItems?.items.find(isAboutResults);
     if (!item) return nothing;
     const { normal = [], others = [] } = Object.groupBy(item.parts.filter(({ value, change }) => value || change), ({ level, change }) => (level === "normal" && !change ? "normal" : "others"));
