@@ -183,9 +183,10 @@ async def a_corrected_order_protects_its_result_and_the_privacy_officer_is_told(
     notices = (
         (await region.world.http("North-officer").get("/apps/audit/accesses")).accepted().json["notices"]
     )
-    assert [notice["kind"] for notice in notices if region.id(patient) in notice["patients"]] == [
-        READ_BEFORE_SENSITIVE
-    ]
+    own_notices = [notice for notice in notices if region.id(patient) in notice["patients"]]
+    assert [notice["id"] for notice in own_notices] == [item.number for item in region.notices(patient)], (
+        notices
+    )
 
     await region.put_order(patient, "Serum test")
     await region.come_to_rest()
