@@ -30,6 +30,7 @@ from consilium.testkit.shared_cluster import open_chart
 from tests.cluster.application_gateway import gateway_of
 from tests.cluster.endpoint import gateway_command
 from tests.portal.at_work import lock, log_in
+from tests.portal.charts import open_section
 from tests.portal.demo import reopen
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
@@ -158,11 +159,16 @@ async def read_the_chart(visitor: Visitor) -> None:
     await pick_patient(page, "Dorvasel", "Mirela Dorvasel")
     await page.locator(".page[data-shown=chart]").wait_for(state="attached")
     address = page.url.partition("#/")[2]
+
+    async def show_allergies() -> None:
+        await reopen(visitor, address)
+        await open_section(page, "allergies")
+
     allergy = page.locator("cs-item").filter(has_text="Penicillin").first
-    await eventually(visitor, lambda: reopen(visitor, address), allergy)
+    await eventually(visitor, show_allergies, allergy)
     await expect(allergy).to_contain_text("Harbour")
     await eventually(
-        visitor, lambda: reopen(visitor, address), page.locator(".availability[data-state=partial]")
+        visitor, lambda: reopen(visitor, address), page.get_by_text("You see general records only.")
     )
     await expect(page.get_by_text("Withheld: the consent does not cover")).to_have_count(0)
     await expect(page.get_by_text("File (application/json)")).to_have_count(0)

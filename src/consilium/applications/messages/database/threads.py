@@ -96,7 +96,7 @@ def hide(transaction: DatabaseTransaction, thread: Thread) -> None:
 
 def newly_hidden(transaction: DatabaseTransaction, limit: int) -> list[Thread]:
     """Return the hidden threads whose filed messages may not be restricted yet."""
-    query = THREADS.select().join(NEWLY_HIDDEN, NEWLY_HIDDEN.c.thread == THREADS.c.id).limit(limit)
+    query = THREADS.select().where(THREADS.c.id.in_(sa.select(NEWLY_HIDDEN.c.thread).limit(limit)))
     return [transaction.unpack(row.thread, Thread) for row in transaction.execute(query).all()]
 
 
