@@ -387,7 +387,8 @@ class Institution:
                 (database := self.database()).prepare(inbox.SCHEMA)
                 with database.write() as transaction:
                     inbox.erase_copies(transaction, patient, frozenset(record_ids).__contains__)
-            except Refused as refusal:  # Replication must continue. The records' own erasure removes them later.
+            except Refused as refusal:
+                # Replication must continue. The records' own erasure removes them later.
                 _log.warning("erasure.notices_kept", code=refusal.code)
 
     def _remove_expired(self) -> None:

@@ -110,7 +110,6 @@ UNSTARTED_JOBS: Final = {
     "consilium/applications/devices/cli/hub.py": "It runs in a command, on the patient's hub.",
     "consilium/cli/node/cluster.py": "It refreshes a command's display.",
     "consilium/cli/node/top.py": "It refreshes a command's display.",
-    "consilium/database/leases.py": "It renews one lease, and only on PostgreSQL.",
     "consilium/gateway/app/worker_process.py": "It sends a worker's heartbeat, and the simulator has no workers.",
     "consilium/gateway/connector/sync_loop.py": "It runs in the connector, which needs a hospital's FHIR server.",
     "consilium/runtime/net/certificate.py": "It reloads a TLS certificate, and the simulator has no TLS.",
