@@ -253,7 +253,7 @@ async def test_reception_a_doctor_a_reviewer_and_a_patient_use_the_exchange(
     await phone.log_in(cluster, ilse.wallet, "sharing")
     await phone.page.get_by_text("providers share your records only after you agree").wait_for()
     await report_an_allergy_that_nobody_may_read(phone)
-    reminded_from_ms = ilse.clock_ms + 10_000  # The staff's steps below take longer than this.
+    reminded_from_ms = ilse.clock_ms + 10_000
     await sdk.consent.grant(
         ilse, cluster.session(EAST).identity, ["TREAT"], not_after_ms=reminded_from_ms + 5 * DAY_MS
     )
@@ -286,6 +286,7 @@ async def test_reception_a_doctor_a_reviewer_and_a_patient_use_the_exchange(
     await phone.page.get_by_text("Sharing was agreed.").wait_for()
     await phone.look("exchange-log")
     reminder = phone.page.get_by_role("link", name="A permission ends soon")
+    await asyncio.sleep(max(0, reminded_from_ms - ilse.clock_ms) / 1_000)
     await phone.turn_to("home")
     await reminder.wait_for(timeout=WAIT_S * 1_000)
     await phone.turn_to("sharing")
