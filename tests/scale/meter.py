@@ -24,6 +24,7 @@ from aiohttp import web
 
 from consilium.appkit.routes import Job
 from consilium.client.rpc import RpcClient
+from consilium.database import Database
 from consilium.database.jobs import Follower, WorkQueue
 from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger import trie
@@ -180,6 +181,18 @@ class Meter:
             connection.set_trace_callback(partial(count_whole_table, address, options))
             return connection
 
+        def query_for_caller(database, work, *args, **options):
+            """Count a batched lookup for its own caller, and not for the operation that began the batch."""
+            name = _current_operation()
+
+            def named_work():
+                with _operation(name):
+                    return work(*args, **options)
+
+            return query_grouped(database, named_work)
+
+        query_grouped = Database.query_grouped
+        yield Database, "query_grouped", query_for_caller
         yield kv._MemoryReader, "get", counted_get
         yield kv._MemoryReader, "iterate", counted_iterate
         yield RpcClient, "events", counted_events
