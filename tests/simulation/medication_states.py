@@ -14,6 +14,7 @@ from joserfc import jwt
 from joserfc.jwk import ECKey
 
 from consilium import sdk
+from consilium.applications.prescription.routes import ended_orders
 from consilium.applications.prescription.tests import simulation as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters
 from consilium.client import chart_for
@@ -224,6 +225,38 @@ async def ending_an_order_ends_its_prescription(world):
     tokens = [(await cai.prescribe(request, chart=False))[0] for request in (first, second)]
     await cai.edit("PATCH", await cai.write(first), {"status": "cancelled"})
     assert [await cai.refusal(token) for token in tokens] == ["prescription.cancelled", None]
+
+
+async def orders_that_ended_before_the_first_run_end_their_prescriptions(world):
+    ana, bea = [await Patient.enrol(world, name) for name in ("Ana", "Bea")]
+    context = None
+
+    async def skip_run(_, job_context):
+        nonlocal context
+        if job_context.session.identity == world.identity("North"):
+            context = job_context
+
+    tokens = []
+    with (
+        patch.object(ended_orders._EarlierCorrections, "run_once", skip_run),
+        patch.object(ended_orders, "_action_for", lambda *_: None),
+    ):
+        for patient, medicine, statuses in (
+            (ana, "Digoxin 0.1 mg", ["entered-in-error"]),
+            (ana, "Warfarin 5 mg", ["on-hold"]),
+            (bea, "Ramipril 5 mg", ["on-hold", "stopped"]),
+            (bea, "Atenolol 50 mg", ["on-hold", "active"]),
+        ):
+            token, entry = await patient.prescribe(patient.order(medicine))
+            for status in statuses:
+                await patient.edit("PATCH", entry, {"status": status})
+            tokens.append(token)
+        context.state[ended_orders._SEARCH] = ended_orders._EarlierCorrections("")
+    with patch.object(ended_orders, "CHARTS_PER_RUN_MAX", 1):
+        for _ in range(12):
+            await ana.wait(6)
+    refusals = [await ana.refusal(token) for token in tokens]
+    assert refusals == ["prescription.cancelled", "prescription.on_hold", "prescription.cancelled", None]
 
 
 async def an_order_that_is_active_again_releases_its_prescription(world):
@@ -450,6 +483,7 @@ async def decision_support_checks_what_the_ehr_sends(world):
 CHECKS = (
     every_answer_marks_an_overruled_order,
     a_stop_is_confirmed_only_by_the_issuer,
+    orders_that_ended_before_the_first_run_end_their_prescriptions,
     ending_an_order_ends_its_prescription,
     an_order_that_is_active_again_releases_its_prescription,
     an_active_order_releases_only_its_own_hold,

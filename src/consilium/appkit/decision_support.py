@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 import msgspec
 
@@ -120,28 +120,30 @@ def _entries_location(session: Session, node: Node) -> StoreLocation:
     return StoreLocation.of(session, node, "chart_entries")
 
 
-async def _merged_accounts(session: Session, node: Node | None, account: bytes) -> tuple[bytes, ...]:
-    """Return the accounts that the staff of the node's institution have merged with this one."""
+def _has_database(node: Node | None) -> TypeGuard[Node]:
     if node is None or (folder := folder_of(node)) is None:
-        return ()
-    from consilium.database import people
+        return False
     from consilium.database.layout import ID_FILE
 
-    if not (folder / ID_FILE).exists():
+    return (folder / ID_FILE).exists()
+
+
+async def _merged_accounts(session: Session, node: Node | None, account: bytes) -> tuple[bytes, ...]:
+    """Return the accounts that the staff of the node's institution have merged with this one."""
+    if not _has_database(node):
         return ()
+    from consilium.database import people
+
     store = LazyStore(StoreLocation.of(session, node, "account_links"), people.__name__)
     return await store.run(lambda transaction: people.person_in(transaction, account).merged)
 
 
 async def _wait_for_queue(session: Session, node: Node | None, patient: bytes) -> bool:
     """Return True once the ledger has the patient's records from the ingestion queue, or False after a short wait."""
-    if node is None or (folder := folder_of(node)) is None:
+    if not _has_database(node):
         return True
     from consilium.database import queued_patients
-    from consilium.database.layout import ID_FILE
 
-    if not (folder / ID_FILE).exists():
-        return True
     store = LazyStore(StoreLocation.of(session, node, "queued_patients"), queued_patients.__name__)
     return not await Retry(first_s=QUEUE_POLL_S, within_s=QUEUE_WAIT_S).poll(
         lambda: store.run(lambda transaction: queued_patients.has_queued_parts(transaction, patient)),
@@ -151,13 +153,10 @@ async def _wait_for_queue(session: Session, node: Node | None, patient: bytes) -
 
 async def _waiting_records(session: Session, node: Node | None, patient: bytes) -> list[ChartRecord]:
     """Return the newest version of each entry that the node's institution has filed, and that waits for its batch."""
-    if node is None or (folder := folder_of(node)) is None:
+    if not _has_database(node):
         return []
     from consilium.database import chart_entries
-    from consilium.database.layout import ID_FILE
 
-    if not (folder / ID_FILE).exists():
-        return []
     waiting_entries = await LazyStore(_entries_location(session, node), filing.STORE).run(
         lambda transaction: chart_entries.waiting_for(transaction, patient)
     )

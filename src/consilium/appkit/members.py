@@ -15,6 +15,7 @@ import msgspec
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts.moving import open_own
+from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
 from consilium.contracts.records import records
 from consilium.contracts.writing import reasons
@@ -43,6 +44,7 @@ __all__ = [
     "corrections_follower",
     "finish",
     "has_write_basis",
+    "newest_corrections",
     "origins_of",
     "read_own",
     "received",
@@ -99,6 +101,17 @@ async def read_own(session: Session, record_id: bytes) -> dict[str, Any]:
         if isinstance(error, Refused) and is_node_error(error):
             raise
         return {}
+
+
+async def newest_corrections(session: Session, patient: bytes) -> list[Corrected]:
+    """Return the last correction of each of the institution's records in a chart. Raises Refused `rpc.*`."""
+    lines = await records_of(session.rpc, patient)
+    current_ids = {line.record for line in lines if line.later is None and line.author == session.identity}
+    return [
+        Corrected(line.later, line.record, patient)
+        for line in lines
+        if line.later and line.later in current_ids
+    ]
 
 
 def corrections_follower(

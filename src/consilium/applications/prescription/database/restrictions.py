@@ -15,6 +15,8 @@ Action = Literal["end", "suspend", "pause", "resume"]
 """`suspend` follows another institution's stop or change. Unlike `pause`, it is not lifted by `resume`."""
 
 _BOOKMARK: Final = "corrections"
+EARLIER_CORRECTIONS: Final = "earlier corrections"
+"""The name of the bookmark in the saved slips, whose charts are searched once for orders that have already ended."""
 _FINALITY: Final = {"end": 2, "suspend": 1, "pause": 0, "resume": 0}
 
 
@@ -114,14 +116,14 @@ def put(transaction: DatabaseTransaction, restriction: Restriction, due_ms: int 
         transaction.upsert(RESTRICTIONS, row)
 
 
-def load_bookmark(transaction: DatabaseTransaction) -> str | None:
+def load_bookmark(transaction: DatabaseTransaction, name: str = _BOOKMARK) -> str | None:
     """Return how far the institution's corrections have been searched for ended orders."""
-    return transaction.execute(sa.select(BOOKMARKS.c.bookmark).where(BOOKMARKS.c.name == _BOOKMARK)).scalar()
+    return transaction.execute(sa.select(BOOKMARKS.c.bookmark).where(BOOKMARKS.c.name == name)).scalar()
 
 
-def save_bookmark(transaction: DatabaseTransaction, bookmark: str) -> None:
+def save_bookmark(transaction: DatabaseTransaction, bookmark: str, name: str = _BOOKMARK) -> None:
     """Store the result of `load_bookmark`."""
-    transaction.upsert(BOOKMARKS, {"name": _BOOKMARK, "bookmark": bookmark})
+    transaction.upsert(BOOKMARKS, {"name": name, "bookmark": bookmark})
 
 
 def _precedence(restriction: Restriction) -> tuple[int, int]:

@@ -16,7 +16,7 @@ from consilium.applications.prescription.database.restrictions import Restrictio
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import cancellations
-from consilium.applications.prescription.routes.shared import exclusive, store_of
+from consilium.applications.prescription.routes.shared import exclusive, is_open, store_of
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import with_current_state
 from consilium.applications.prescription.workflows.status_text import state_of
@@ -35,11 +35,7 @@ async def run(context: JobContext) -> None:
     slips = {
         ItemId(key, account): (account, saved_slip, summary.state == "on_hold")
         for key, account, saved_slip in page
-        if account
-        and (summary := saved_slip.seen)
-        and summary.is_open
-        and summary.clinic == session.identity.hex()
-        and summary.until_ms > session.clock_ms
+        if account and (summary := saved_slip.seen) and is_open(context, saved_slip)
     }
     accounts = {account for account, _, _ in slips.values()}
     stages = await deaths.stages(session, context.database, accounts) if accounts else {}

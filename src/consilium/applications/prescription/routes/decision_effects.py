@@ -16,7 +16,7 @@ from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.restrictions import Action, Restriction
 from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.routes import cancellations, confirmations, death_holds
-from consilium.applications.prescription.routes.shared import exclusive, saved_slips_of, store_of
+from consilium.applications.prescription.routes.shared import exclusive, is_open, saved_slips_of, store_of
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import with_current_state
 from consilium.applications.prescription.workflows.status_text import state_of
@@ -41,10 +41,7 @@ async def open_slips(context: JobContext, patient: bytes) -> dict[str, Kept]:
     return {
         chart_entries.order_id(saved_slip.slip()): saved_slip
         for saved_slip in await saved_slips_of(context, patient)
-        if (summary := saved_slip.seen)
-        and summary.is_open
-        and summary.clinic == context.session.identity.hex()
-        and summary.until_ms > context.session.clock_ms
+        if is_open(context, saved_slip)
     }
 
 

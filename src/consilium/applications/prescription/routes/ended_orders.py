@@ -2,6 +2,7 @@
 
 For example, a doctor marks an order as entered in error in her EHR. The ledger announces the corrected record, and this
 job cancels the prescription. An order that is put on hold only suspends it until the order is active again.
+The job also searches once for the orders that ended before its first run, for example under an earlier release.
 """
 
 from __future__ import annotations
@@ -9,20 +10,26 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from consilium.appkit import JobContext, members
+from consilium.appkit import ItemId, JobContext, JobItems, members
 from consilium.applications.prescription import client
 from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.restrictions import Action, Restriction
+from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.routes import decision_effects
-from consilium.applications.prescription.routes.shared import store_of
+from consilium.applications.prescription.routes.shared import is_open, store_of
 from consilium.applications.prescription.workflows import chart_entries, fhir_export
 from consilium.database import DatabaseTransaction
 from consilium.formats import terminology, values
 
+PAGE_SLIPS: Final = 500
+CHARTS_PER_RUN_MAX: Final = 20
+"""The search of earlier corrections delays new ones by at most this many charts."""
+_FINISHED: Final = "finished"
 _DELETED: Final = {"system": "urn:consilium:written", "code": "deleted"}
 _FOLLOWER: Final = "follower of ended orders"
+_SEARCH: Final = "search of earlier corrections"
 
 
 class _Change(NamedTuple):
@@ -45,6 +52,58 @@ async def run(context: JobContext) -> None:
             _request_all,
         )
     await context.state[_FOLLOWER].run_once()
+    if _SEARCH not in context.state:
+        load = partial(restrictions.load_bookmark, name=restrictions.EARLIER_CORRECTIONS)
+        bookmark = await store_of(context).run(load)
+        context.state[_SEARCH] = _EarlierCorrections(bookmark or "")
+    await context.state[_SEARCH].run_once(context)
+
+
+class _EarlierCorrections:
+    """Searches each chart that has a valid prescription. The follower has started, so it sees all later changes."""
+
+    def __init__(self, bookmark: str) -> None:
+        self._bookmark = bookmark
+        self._waiting_patients: set[bytes] = set()
+
+    async def run_once(self, context: JobContext) -> None:
+        """Search the next charts. The stored bookmark stays before a chart that has failed."""
+        if self._bookmark == _FINISHED and not self._waiting_patients:
+            return
+        if self._bookmark != _FINISHED and len(self._waiting_patients) < PAGE_SLIPS:
+            await self._list_patients(context)
+        await (
+            JobItems(context, "prescription.corrections")
+            .part("earlier")
+            .for_each(
+                sorted(self._waiting_patients),
+                partial(self._search, context),
+                lambda patient: ItemId(patient, patient),
+            )
+        )
+        if not self._waiting_patients:
+            name = restrictions.EARLIER_CORRECTIONS
+            save = partial(restrictions.save_bookmark, bookmark=self._bookmark, name=name)
+            await store_of(context).run(save, write=True)
+
+    async def _list_patients(self, context: JobContext) -> None:
+        last_key = bytes.fromhex(self._bookmark)
+        page = await store_of(context).run(
+            lambda transaction: SlipTables(transaction).page_with_accounts(last_key, PAGE_SLIPS)
+        )
+        open_slips = [(key, account) for key, account, slip in page if account and is_open(context, slip)]
+        self._waiting_patients.update(account for _, account in open_slips[:CHARTS_PER_RUN_MAX])
+        if len(open_slips) > CHARTS_PER_RUN_MAX:
+            self._bookmark = open_slips[CHARTS_PER_RUN_MAX - 1][0].hex()
+        else:
+            self._bookmark = page[-1][0].hex() if len(page) == PAGE_SLIPS else _FINISHED
+
+    async def _search(self, context: JobContext, patient: bytes) -> None:
+        for account in (await context.person(patient)).accounts:
+            for correction in await members.newest_corrections(context.session, account):
+                if changes := await _restrictions_after(context, correction):
+                    await store_of(context).run(partial(_request_all, changes=changes), write=True)
+        self._waiting_patients.discard(patient)
 
 
 async def _restrictions_after(context: JobContext, correction: members.Corrected) -> list[_Change]:

@@ -124,3 +124,13 @@ async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]
         strict.note(
             f"The operation succeeded, but the chart rejected its entry: {refusal.code}: {refusal.words}"
         )
+
+
+def is_open(context: JobContext, saved_slip: Kept) -> bool:
+    """Return whether this institution issued a prescription, and last saw it valid."""
+    return (
+        (summary := saved_slip.seen) is not None
+        and summary.is_open
+        and summary.clinic == context.session.identity.hex()
+        and summary.until_ms > context.session.clock_ms
+    )
