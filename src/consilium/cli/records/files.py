@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final
 
 from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
@@ -79,12 +80,22 @@ async def send(
             show_default="the file's folder",
         ),
     ] = None,
+    corrects: Annotated[
+        bytes | None,
+        option(
+            "--corrects ID",
+            "Your record that the file replaces. This needs --class.",
+            parser=identifier("a record's id"),
+        ),
+    ] = None,
 ) -> Answer:
     """Encrypt a file of up to 60 GiB, store it at the node, and anchor it as a record.
 
     Run the command again to resume an interrupted transfer. A sensitive file is encrypted under all sensitive
     categories, so readers other than the patient need permission for each one.
     """
+    if corrects is not None and kind is None:
+        raise Refused("cli.bad_value", "--corrects needs --class, because a correction inherits no category")
     with report.progress("sending") as update_bar:
         sent_file = await files.send(
             session,
@@ -93,6 +104,7 @@ async def send(
             progress=update_bar,
             classes=(GENERAL if kind is None else kind,),
             scratch=scratch,
+            corrects=corrects,
         )
     json_output = {
         "record": sent_file.record.hex(),

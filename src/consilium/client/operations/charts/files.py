@@ -43,12 +43,14 @@ from consilium.client.documents import listings, part2_notice
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.charts.decisions import ENDED, KeptDecisions
+from consilium.client.operations.records.corrections import correction_operations
 from consilium.client.operations.records.records import author_of, place_for
+from consilium.client.operations.records.writing import announce_corrections
 from consilium.client.request_keys import request_key
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.rpc.proxy import open_record
 from consilium.client.rpc.streaming import put_rest, received_of, vault_room
-from consilium.client.session import Session, new_id
+from consilium.client.session import Session, new_id, slices
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.records import records
@@ -159,6 +161,7 @@ async def send(
     classes: tuple[int, ...] = (GENERAL,),
     class_map: ClassMap | None = None,
     scratch: Path | None = None,
+    corrects: bytes | None = None,
 ) -> SentFile:
     """Encrypt a file to a patient's compartment, store it on the institution's node and anchor it.
 
@@ -172,12 +175,13 @@ async def send(
         class_map: The patient's category map.
         scratch: A folder with space for a copy of the file, from which a retry resumes. The default is the file's
             folder.
+        corrects: The author's record that the file replaces. The ledger accepts such a file during a ban.
 
     Returns:
         The anchored record and its transaction.
 
     Raises:
-        Refused: `sealing.too_large`, `cli.no_room` or `vault.no_room` before the upload, and as
+        Refused: `sealing.too_large`, `cli.no_room` or `vault.no_room` before the upload, `corrections.*`, and as
             `records.import_records`.
     """
     rpc = session.rpc
@@ -232,11 +236,17 @@ async def send(
             async def save_transaction(signed_transaction: Verified[Transaction]) -> None:
                 await asyncio.to_thread(staged_file.save_transaction, resume_state, signed_transaction.id)
 
-            committed = await session.submit(
-                destination.anchors(resume_state.bundle, seals_by_record),
-                certified=True,
-                keep=save_transaction,
+            closing = await correction_operations(
+                session, {resume_state.record: corrects} if corrects else {}
             )
+            announcements = await announce_corrections(
+                session, patient, resume_state.bundle, list(seals_by_record), closing
+            )
+            anchors = destination.anchors(resume_state.bundle, seals_by_record)
+            first_batch, *notifications = slices([*announcements, *anchors, *closing])
+            committed = await session.submit(first_batch, certified=True, keep=save_transaction)
+            for batch in notifications:
+                await session.submit(batch)
         await asyncio.to_thread(staged_file.delete)
         return SentFile(resume_state.record, size, resume_state.digest, committed.id, committed.height)
 
