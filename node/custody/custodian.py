@@ -12,9 +12,9 @@ Key shares are stored as received, encrypted for the institution's key.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
@@ -63,7 +63,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.release_page import Page, PermittedRecord, decode_position, encode_position
 from consilium.node.custody.replaced_records import ReplacedRecords, later_version
-from consilium.node.custody.withheld_parts import Described, WithheldParts
+from consilium.node.custody.withheld_parts import ChartHeaders, Described
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import WALLET, StagedShare
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
@@ -98,6 +98,10 @@ class Ledger(Protocol):
 
     def erasures_of(self, patient: bytes) -> Iterable[bytes]:
         """Return the ids of the erasures that were requested in a patient's chart."""
+        ...
+
+    def versions_in(self, patient: bytes) -> Collection[bytes] | None:
+        """Return the ids of a chart's records that have other versions, or None if they are unknown."""
         ...
 
 
@@ -240,7 +244,7 @@ class Custodian:
         self._received_store = received_store
         self._suspect_share = suspect_share
         self._is_withheld = is_withheld
-        self._withheld_parts = WithheldParts()
+        self._chart_headers = ChartHeaders()
         self._envelopes = envelopes
         # Check once, because a runtime protocol check takes longer than reading an envelope.
         self._chunked_vault = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
@@ -405,8 +409,7 @@ class Custodian:
             conditions = self._conditions(state, decision, verdict, now_ms)
             if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                 continue
-            replaced = ReplacedRecords(self._ledger, state, decision, verdict)
-            if not self._permits_version(record_id, record, replaced, decision, verdict, state, now_ms):
+            if not self._version_check(state, decision, verdict, now_ms)(record_id, record):
                 last_refusal = Refused("access.not_allowed", REPLACED[1])
                 continue
             partial_decryption = make_partial(
@@ -572,7 +575,7 @@ class Custodian:
             ):
                 raise
             return
-        replaced = ReplacedRecords(self._ledger, state, decision, verdict)
+        permits_version = self._version_check(state, decision, verdict, now_ms)
         for position, record_id in enumerate(record_ids, start_position):
             if _is_held_elsewhere(verdict, page.custody_by_epoch):
                 return
@@ -589,7 +592,7 @@ class Custodian:
                         state,
                         now_ms,
                         conditions,
-                        replaced,
+                        permits_version,
                     )
                 except Refused as refusal:
                     page.withhold(verdict_index, record_id, refusal)
@@ -607,7 +610,7 @@ class Custodian:
         state: StateReader,
         now_ms: int,
         conditions: _OwedConditions | None,
-        replaced: ReplacedRecords,
+        permits_version: Callable[[bytes, records.Record], bool],
     ) -> bool:
         """Permit a record if the reader may have it and this custodian holds it. Return False if the page has no space.
 
@@ -627,7 +630,7 @@ class Custodian:
             return True  # A compartment-wide verdict silently omits erased records.
         if is_erased:
             raise Refused("erasure.erased", f"record {record_id.hex()}")
-        if not self._permits_version(record_id, record, replaced, decision, verdict, state, now_ms):
+        if not permits_version(record_id, record):
             if verdict.records is None:
                 return True
             raise Refused(*REPLACED)
@@ -655,30 +658,40 @@ class Custodian:
                 return True
         return page.permit(PermittedRecord(record_id, position, record, envelope), len(envelope), state)
 
-    def _permits_version(
-        self,
-        record_id: bytes,
-        record: records.Record,
-        replaced: ReplacedRecords,
-        decision: Decision,
-        verdict: Verdict,
-        state: StateReader,
-        now_ms: int,
-    ) -> bool:
-        """Return False if the author has withdrawn a record, or restricted it to a category that the reader lacks."""
-        if self._is_withheld(state, record_id, decision.reader):
-            return False
-        further_ids = replaced.further_compartments(record_id, record)
-        if not further_ids:
-            return further_ids is not None
-        verdict = msgspec.structs.replace(verdict, also=[*verdict.also, *further_ids])
-        if not access.permits_record(state, decision, verdict, now_ms, None, None):
-            return False
-        if (conditions := self._conditions(state, decision, verdict, now_ms)) is None:
-            return True
-        context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
-        head, _ = self._read_head(record)
-        return self._permits(record, head, context, decision, verdict, state, now_ms, conditions)
+    def _version_check(
+        self, state: StateReader, decision: Decision, verdict: Verdict, now_ms: int
+    ) -> Callable[[bytes, records.Record], bool]:
+        """Return a check that fails if a record was withdrawn, or restricted to a category that the reader lacks."""
+        replaced = ReplacedRecords(self._ledger, state, decision, verdict)
+
+        @cache
+        def widen(further_ids: tuple[bytes, ...]) -> tuple[Verdict, _OwedConditions | None] | None:
+            wider_verdict = msgspec.structs.replace(verdict, also=[*verdict.also, *further_ids])
+            if not access.permits_record(state, decision, wider_verdict, now_ms, None, None):
+                return None
+            return wider_verdict, self._conditions(state, decision, wider_verdict, now_ms)
+
+        def permits(record_id: bytes, record: records.Record) -> bool:
+            if self._is_withheld(state, record_id, decision.reader):
+                return False
+            if not (further_ids := replaced.further_compartments(record_id, record)):
+                return further_ids is not None
+            if (widened := widen(further_ids)) is None:
+                return False
+            wider_verdict, conditions = widened
+            context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
+            return conditions is None or self._permits(
+                record,
+                self._read_head(record)[0],
+                context,
+                decision,
+                wider_verdict,
+                state,
+                now_ms,
+                conditions,
+            )
+
+        return permits
 
     def _read_envelope(self, record_id: bytes, digest: bytes, bytes_max: int) -> bytes:
         """Read a whole envelope. Raises Refused `vault.oversized` if it must be streamed, and the vault's errors."""
@@ -739,7 +752,8 @@ class Custodian:
     ) -> _OwedConditions | None:
         """Return the decrypted consent conditions that the verdict depends on, or None if there are none.
 
-        Raises Refused `custodian.no_conditions` if they are not stored here, so that the release fails closed.
+        Raises Refused `custodian.no_conditions` if they are not stored here, and as `Ledger.records_in` if the parts of
+        withheld records cannot be found, so that the release fails closed.
         """
         consents_by_digest = access.owed_conditions(state, decision, verdict, now_ms)
         if not consents_by_digest:
@@ -760,12 +774,13 @@ class Custodian:
         ]
         if not withholding_conditions or verdict.patient is None:
             return _OwedConditions(conditions_by_digest, {})
-        record_ids: list[bytes] = []
         account = records.PATIENTS.get(state, verdict.patient)
-        with suppress(Refused):  # A custodian without a node cannot list a compartment.
-            for compartment in account.compartments if account else ():
-                record_ids += self._ledger.records_in(verdict.patient, compartment)
-        owners = self._withheld_parts.of(
+        record_ids = [
+            record_id
+            for compartment in (account.compartments if account else ())
+            for record_id in self._ledger.records_in(verdict.patient, compartment)
+        ]
+        owners = self._chart_headers.withheld_owners(
             verdict.patient,
             record_ids,
             partial(self._describe, state),

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from consilium.contracts.erasure.erasure_types import REQUESTED
 from consilium.contracts.records import records
+from consilium.contracts.writing.corrections import CORRECTED, Corrected
 from consilium.ledger import codec
 from consilium.ledger.block import Header
 from consilium.ledger.errors import Contradicted, Refused
@@ -24,11 +25,12 @@ LISTINGS_CACHED_MAX: Final = 16
 
 
 class _Listing(NamedTuple):
-    """A patient's record ids by compartment and her erasures' ids, from the events up to `cursor`."""
+    """A patient's record ids by compartment, her erasures and her records with several versions, up to `cursor`."""
 
     cursor: Place
     records: Mapping[bytes, Sequence[bytes]]
     erasures: Sequence[bytes] = ()
+    versions: frozenset[bytes] = frozenset()
 
 
 class LedgerReader:
@@ -85,11 +87,18 @@ class LedgerReader:
         earlier_ids = self._index.erasures_of(patient) if self._store.base and self._index else ()
         return [*earlier_ids, *self._listing(patient, start).erasures]
 
+    def versions_in(self, patient: bytes) -> frozenset[bytes] | None:
+        """Return a chart's records that correct another or were corrected, or None if a snapshot hides some."""
+        return None if self._store.base else self._listing(patient, Place(-1, -1)).versions
+
     def _listing(self, patient: bytes, start: Place) -> _Listing:
         """Return a patient's records after `start`, and read only the events that no recent call has read."""
         with self._listings_lock:
-            cursor, known_ids, erasure_ids = self._listings.get((patient, start)) or _Listing(start, {})
+            cursor, known_ids, erasure_ids, version_ids = self._listings.get((patient, start)) or _Listing(
+                start, {}
+            )
         new_ids: dict[bytes, list[bytes]] = {}
+        new_version_ids: list[bytes] = []
         while page := self._store.events_of(patient, cursor, EVENTS_PAGE):
             cursor = page[-1][0]
             for _, event in page:
@@ -98,7 +107,13 @@ class LedgerReader:
                     new_ids.setdefault(anchor_event.compartment, []).append(anchor_event.record)
                 elif event.kind == REQUESTED.name:
                     erasure_ids = (*erasure_ids, event.subjects[1])
+                elif event.kind == CORRECTED.name:
+                    correction = codec.decode(event.data, Corrected, EVENT_BYTES_MAX)
+                    new_version_ids += correction.record, correction.outdated
         grown = {compartment: [*known_ids.get(compartment, ()), *ids] for compartment, ids in new_ids.items()}
+        if new_version_ids:
+            version_ids = version_ids.union(new_version_ids)
+        listing = _Listing(cursor, {**known_ids, **grown}, erasure_ids, version_ids)
         with self._listings_lock:
-            listing = self._listings[patient, start] = _Listing(cursor, {**known_ids, **grown}, erasure_ids)
+            self._listings[patient, start] = listing
         return listing

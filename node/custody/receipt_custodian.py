@@ -8,7 +8,7 @@ compared with the local clock. Once a quorum has responded, that fallback is dis
 
 There are two limits. A receipt exists only once the next block certifies the state, so a revocation takes effect
 here one block later. Receipts cannot prove that a list is complete, so decisions on whole compartments are
-rejected. See docs/adr/0097.
+rejected. So are earlier versions, and reads that a withholding limits. See docs/adr/0097.
 """
 
 from __future__ import annotations
@@ -128,7 +128,10 @@ class _ProvenState:
         )
 
     def erasures_of(self, patient: bytes) -> Iterable[bytes]:
-        return ()  # Receipts cannot list them.
+        raise Refused("custodian.unlisted", "a custodian without a node cannot list a patient's erasures")
+
+    def versions_in(self, patient: bytes) -> None:
+        return None
 
 
 class ReceiptCustodian:

@@ -7,8 +7,7 @@ the letter now. A move by the SDK writes no new version, but its erasure has a r
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable
 from typing import Protocol
 
 from consilium.client.content_ids import is_content, is_listing, listing_id, move_erasure_id
@@ -18,7 +17,6 @@ from consilium.contracts.erasure.erasure_types import ERASURES, Erasure
 from consilium.contracts.records.records import Record
 from consilium.contracts.writing.corrections import VERSIONS
 from consilium.contracts.writing.versions import gained_compartments
-from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 
@@ -29,6 +27,8 @@ class ChartListings(Protocol):
 
     def erasures_of(self, patient: bytes) -> Iterable[bytes]: ...
 
+    def versions_in(self, patient: bytes) -> Collection[bytes] | None: ...
+
 
 def later_version(state: StateReader, record_id: bytes) -> bytes | None:
     """Return the id of the version that has replaced a record, if there is one."""
@@ -37,7 +37,10 @@ def later_version(state: StateReader, record_id: bytes) -> bytes | None:
 
 
 class ReplacedRecords:
-    """Checks the records of one verdict. Methods block, and a current record costs two lookups."""
+    """Checks the records of one verdict. Methods block, and raise Refused if the custodian cannot list the chart.
+
+    A current record costs two lookups, or none if the verdict is for a whole compartment.
+    """
 
     def __init__(
         self, ledger: ChartListings, state: StateReader, decision: Decision, verdict: Verdict
@@ -50,14 +53,21 @@ class ReplacedRecords:
         self._newest_ids: dict[bytes, bytes] = {}
         self._owner_by_listing: dict[bytes, bytes] | None = None
         self._erasure_by_record: dict[bytes, Erasure] | None = None
+        self._changed_ids: set[bytes] | None = None
+        if verdict.records is None and (version_ids := ledger.versions_in(self._patient)) is not None:
+            # The erasure's id and the moved record's id are derived from each other in the same way.
+            self._changed_ids = {*version_ids, *map(move_erasure_id, ledger.erasures_of(self._patient))}
 
     def further_compartments(self, record_id: bytes, record: Record) -> tuple[bytes, ...] | None:
         """Return the compartments that the reader needs besides the record's own, or None if it is withdrawn."""
+        if self._changed_ids is not None and not self._changed_ids:
+            return ()
         if is_listing(record_id):
             record_id = self._owner_of(record_id, record)
-        newest_id = self._newest(record_id)
+        may_have_changed = self._changed_ids is None or record_id in self._changed_ids
+        newest_id = self._newest(record_id) if may_have_changed else record_id
         if newest_id == record_id:
-            is_moved = ERASURES.get(self._state, move_erasure_id(record_id)) is not None
+            is_moved = may_have_changed and ERASURES.get(self._state, move_erasure_id(record_id)) is not None
             return (
                 None if (is_moved or is_content(record_id)) and self._is_withdrawn(record_id, record) else ()
             )
@@ -80,14 +90,11 @@ class ReplacedRecords:
     def _owner_of(self, record_id: bytes, record: Record) -> bytes:
         """Return the large record that a listing describes."""
         if self._owner_by_listing is None:
-            self._owner_by_listing = {}
-            with suppress(Refused):  # A custodian without a node cannot list a compartment.
-                record_ids = self._ledger.records_in(self._patient, record.compartment)
-                self._owner_by_listing = {
-                    listing: owner_id
-                    for owner_id in record_ids
-                    if (listing := listing_id(owner_id)) != owner_id
-                }
+            self._owner_by_listing = {
+                listing: owner_id
+                for owner_id in self._ledger.records_in(self._patient, record.compartment)
+                if (listing := listing_id(owner_id)) != owner_id
+            }
         return self._owner_by_listing.get(record_id, record_id)
 
     def _is_withdrawn(self, record_id: bytes, record: Record) -> bool:

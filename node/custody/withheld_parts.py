@@ -28,14 +28,14 @@ class Described(NamedTuple):
     bundle: bytes
 
 
-class WithheldParts:
+class ChartHeaders:
     """Remembers the headers of the charts in which patients have withheld records. Its method blocks."""
 
     def __init__(self) -> None:
         self._charts = BoundedCache[bytes, dict[bytes, Described]](CHARTS_CACHED_MAX)
         self._lock = threading.Lock()
 
-    def of(
+    def withheld_owners(
         self,
         patient: bytes,
         record_ids: Iterable[bytes],

@@ -27,7 +27,7 @@ from tests.cluster.application_gateway import Gateway, gateway_of
 
 NODES: Final = 4
 READER: Final = 3
-OPENINGS: Final = 3
+OPENINGS: Final = 9
 MESSAGE_RECORDS: Final = 5
 MESSAGES_AT_ONCE: Final = 50
 WARM_UP_RECORDS: Final = 80

@@ -14,6 +14,7 @@ from consilium.client.custody import routing
 from consilium.client.operations.charts import access as reading, erasure
 from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.consent import consent as consenting
+from consilium.client.operations.records import corrections
 from consilium.client.rpc.results import Released
 from consilium.client.session import Session
 from consilium.consensus.freshness import sign_newest
@@ -37,7 +38,7 @@ from consilium.node.custody.receipt_custodian import (
 )
 from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.stores.receipts import ReceiptBuilder
-from consilium.testkit.memory.network import STALENESS_MS, MemoryNetwork, network
+from consilium.testkit.memory.network import HEADER, STALENESS_MS, MemoryNetwork, network
 
 KEPT_BY = 0
 """The institution that keeps petra's records, and has no node here."""
@@ -171,6 +172,24 @@ async def test_a_reader_receives_the_records_that_the_access_decision_names(
     assert sorted(one.payload for one in found) == sorted(one.payload for one in by_node)
     assert len(list(found)) == 2
     assert care.journal.waiting == 1, "it is attested like any release"
+
+
+async def test_an_earlier_version_is_left_to_custodians_that_can_list_erasures(care, remote):
+    await permitted(care)
+    outdated, record = (await care.import_notes(2, "letter")).records
+    await corrections.correct(care.north, {record: outdated})
+    for record_id, code in ((outdated, "custodian.unlisted"), (record, "ok")):
+        asked = await reading.request(care.south, "TREAT", record_ids=[record_id])
+        await care.tick()
+        assert await code_of(remote, asked) == code
+
+
+async def test_a_chart_with_a_withheld_record_is_left_to_custodians_that_can_list_its_parts(care, remote):
+    asked, _ = await permitted(care)
+    (record_id,) = (await care.import_notes(1, "letter")).records
+    await consenting.withhold(care.patient, record_id, HEADER)
+    await care.tick()
+    assert await code_of(remote, asked) == "custodian.unlisted"
 
 
 async def test_a_large_read_can_name_a_custodian_without_a_node(care, remote, monkeypatch):
