@@ -15,6 +15,7 @@ from unittest.mock import patch
 
 from consilium import sdk
 from consilium.client.crypto.obligations import facts_of
+from consilium.client.operations.charts.record_links import ChartLinks
 from consilium.client.operations.consent.withholding_conditions import provisions_for
 from consilium.client.operations.network.history import records_of
 from consilium.client.wallet.file import save
@@ -25,7 +26,9 @@ from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people
 
 NORTH, SOUTH = "North", "South"
-_names = iter(("Ada", "Berit", "Carmen", "Dilek", "Eshe", "Freya", "Gudrun", "Hana", "Ilse", "Jolanta"))
+_names = iter(
+    ("Ada", "Berit", "Carmen", "Dilek", "Eshe", "Freya", "Gudrun", "Hana", "Ilse", "Jolanta", "Kaisa")
+)
 _numbers = itertools.count(1)
 
 
@@ -156,6 +159,26 @@ async def a_result_takes_its_message_and_leaves_the_other_results(world):
     assert await chart.shared_markers() == {"other"}
     await sdk.consent.revoke(chart.session, consent)
     assert await chart.shared_markers() == {"chosen", "other"}
+
+
+async def a_program_learns_that_some_parts_could_not_be_checked(world):
+    chart = await Chart.enrol(world)
+    await chart.write(*letter("letter"))
+    document, file = [await chart.record(name, "letter") for name in ("DocumentReference", "Binary")]
+    add = ChartLinks.add
+
+    def lose_file(links, record_id, *arguments):
+        return None if record_id == file.record else add(links, record_id, *arguments)
+
+    with patch.object(ChartLinks, "add", lose_file):
+        try:
+            await sdk.consent.withhold(chart.session, document.record, document.header.fields)
+        except Refused as refusal:
+            code = refusal.code
+        else:
+            code = None
+    assert code == "consent.parts_unread"
+    assert await chart.shared_markers() == set()
 
 
 async def parts_that_arrive_later_are_withheld_too(world):
@@ -318,6 +341,7 @@ ACTIVE_ALLERGY = {
 }
 SCENARIOS = (
     a_result_takes_its_message_and_leaves_the_other_results,
+    a_program_learns_that_some_parts_could_not_be_checked,
     parts_that_arrive_later_are_withheld_too,
     a_correction_by_another_way_stays_withheld,
     a_denial_from_an_earlier_release_gets_its_parts,

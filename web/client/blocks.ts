@@ -29,7 +29,7 @@ interface Upgrade {
   is_equipped?: boolean;
 }
 
-const EVERYBODY = "00".repeat(16);
+export const EVERYBODY = "00".repeat(16);
 const POWERS_VERSION_MIN = 7;
 const REPRESENTATIVE_PURPOSE = "PATRQT";
 /** The purposes that are part of a patient's request. */

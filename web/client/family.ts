@@ -2,7 +2,7 @@
 // except that a node could omit a person from `relations`. The rules are those of `contracts/access/death.py` and `relatives.py`.
 
 import { fromHex, toHex } from "../msgpack.js";
-import { isBlocked, isRestricted } from "./blocks.ts";
+import { EVERYBODY, isBlocked, isRestricted } from "./blocks.ts";
 import { readCode, writeCode } from "./codes.js";
 import { pastEvents } from "./events.js";
 import { require } from "./refused.js";
@@ -76,7 +76,6 @@ interface Permit {
 }
 
 const DAY_MS = 86_400_000;
-const EVERYBODY = "00".repeat(16);
 const PERSON_CODE = 3;
 const RELATION_EVENTS = ["representation.appointed", "consent.granted", "death.executor_named"];
 /** The purpose for which relatives, guardians and executors read. */

@@ -257,6 +257,7 @@ export default {
   "consent.not_appointed": ["The institution enrolled the patient, but the patient has not appointed it to give consent. Patients who have their own wallet give consent themselves.", "Let the patient sign, or appoint the institution as a delegate: `consilium representation appoint`."],
   "consent.not_representable": ["The FHIR Consent contains an element that the ledger cannot represent. The message names the element.", "Have the patient sign a Consent without that element. If a person or policy is only unrecognised, map it with `--name` or `--policy` of `consilium consent import`."],
   "consent.not_the_patient": ["The sender is neither the patient nor authorised to act for the patient. A blocked representative is not.", "Sign as the patient concerned."],
+  "consent.parts_unread": ["The record is withheld, but some records could not be read, so parts of it may still be shared.", "Run `consilium withholding complete` when the chart opens completely."],
   "consent.purpose_missing": ["A consent provision that permits access does not name a purpose of use.", "Name at least one purpose: only a denial may apply to all purposes."],
   "consent.reader_needed": ["An institution cannot permit everybody with a wallet that it manages for a patient.", "Name each reader, or record her agreement with `consilium sharing agree`."],
   "consent.relative_not_allowed": ["Only the patient, or a guardian whom the patient has not blocked, can share with a relative or by link. From protocol version 7, a representative cannot share more in this way than they may read.", "Ask the patient to grant the consent."],
@@ -1385,6 +1386,6 @@ export default {
   "writing.no_reason": ["Only the patient, or an institution that itself has a basis to write to the chart, can place an order.", "Attest the treatment first, or ask the patient."],
   "writing.not_yours": ["Only the patient or the patient's representative can confirm or hide an entry.", "Ask one of them."],
   "writing.patient_decided": ["The patient confirmed or hid this chart entry, so a representative cannot change that decision.", "Ask the patient to change it."],
-  "writing.stopped": ["The network blocked this institution from recording without a basis, because it did so too often.", "Ask a treating institution or the patient to place an order. Entries that have a basis are still accepted."],
+  "writing.stopped": ["The network blocked this institution from recording without a basis, because it did so too often.", "Ask a treating institution or the patient to place an order. Entries that have a basis are still accepted. So are corrections that name their record, as with `records send --corrects`."],
   "writing.unknown": ["This author has no complete bundle with this id, or the bundle predates the tracking of write bases.", "Compare author and bundle with `consilium records list`."],
 };

@@ -2041,6 +2041,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "A consent provision that permits access does not name a purpose of use.",
             "Name at least one purpose: only a denial may apply to all purposes.",
         ),
+        "consent.parts_unread": _entry(
+            "The record is withheld, but some records could not be read, so parts of it may still be shared.",
+            "Run `consilium withholding complete` when the chart opens completely.",
+        ),
         "consent.too_many": _entry(
             "The patient has reached the limit of active consents for this grantee.",
             "Revoke one that is no longer needed, or put several purposes into one consent.",
@@ -2341,7 +2345,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The network blocked this institution from recording without a basis, because it did so too "
             "often.",
             "Ask a treating institution or the patient to place an order. Entries that have a basis are "
-            "still accepted.",
+            "still accepted. So are corrections that name their record, as with `records send --corrects`.",
         ),
         "writing.unknown": _entry(
             "This author has no complete bundle with this id, or the bundle predates the tracking of write "

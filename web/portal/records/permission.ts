@@ -2,7 +2,7 @@
 
 import { stands } from "../../client/consents.js";
 import { classesOf } from "../../client/enrolment.js";
-import { binds } from "../../client/blocks.ts";
+import { EVERYBODY, binds } from "../../client/blocks.ts";
 import { FAMILY_PURPOSE, grantorRemains, relationTo, vitalStatus } from "../../client/family.ts";
 import type { Refused } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
@@ -21,7 +21,6 @@ interface Consent {
 }
 
 /** The party under which the ledger indexes consents that name nobody. */
-const EVERYBODY = "00".repeat(16);
 export const NO_PERMISSION: Permission = { categories: {}, untilMs: null };
 
 /** `shared` maps the compartments of a link to their categories. */

@@ -2,6 +2,7 @@
 // <cs-withheld-parts .source> offers to withhold the parts that an earlier choice has left out.
 
 import { html, nothing } from "lit";
+import { EVERYBODY } from "../../client/blocks.ts";
 import type { Entry } from "../../clinical/index.ts";
 import type { Home } from "../home.js";
 import { t } from "../parts/language.js";
@@ -10,7 +11,6 @@ import type * as Dialogs from "../withholding/dialogs.ts";
 import { SourceElement } from "./source-element.ts";
 import type { ChartSource, SourceRecord } from "./source.ts";
 
-const EVERYBODY = "00".repeat(16);
 const NOTHING_WITHHELD = { recordIds: [], complete: null };
 
 type Withheld = Awaited<ReturnType<typeof Dialogs.withheldIn>>;

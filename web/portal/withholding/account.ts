@@ -1,5 +1,6 @@
 // Reads what an account has withheld, and carries out a plan for it.
 
+import { EVERYBODY } from "../../client/blocks.ts";
 import { chartOf } from "../../client/chart.js";
 import { replaceConsents } from "../../client/conditional-consents.ts";
 import { FOREVER } from "../../client/consents.js";
@@ -11,7 +12,6 @@ import { type Denial, packed } from "./conditions.ts";
 import type { Plan } from "./plans.ts";
 import { READ_TYPES, type Resource, typeOf } from "./stays.ts";
 
-const EVERYBODY = "00".repeat(16);
 /** Every purpose except the patient's own requests. */
 const WITHHELD_PURPOSES = ["HMARKT", "HOPERAT", "HPAYMT", "HRESCH", "PUBHLTH", "TREAT"];
 

@@ -135,8 +135,8 @@ async def withhold(session: Session, record: bytes, header: HeaderFields) -> tup
     """Withhold one of the patient's records, with its versions and parts, from other institutions.
 
     Alerts then miss the record. Its author, the patient, her representatives and emergency access can still read it.
-    Revoke the returned consent to share the record again. If she withholds more than 14 times, later denials replace
-    that consent, and `withholding.plan_sharing` undoes the choice.
+    Revoke the returned consent to share the record again. If she withholds more than 14 times, or the record has
+    hundreds of parts, other denials also cover it, and only `withholding.plan_sharing` undoes the choice.
 
     Args:
         session: The patient's session.
@@ -148,6 +148,7 @@ async def withhold(session: Session, record: bytes, header: HeaderFields) -> tup
 
     Raises:
         Refused: `erasure.unknown_record` if the record is unknown or has no name, and as `grant_provisions`.
+            `consent.parts_unread` means that the record is withheld, but that some of its parts may not be.
     """
     from consilium.client.operations.withholding import withholding
 
@@ -159,6 +160,11 @@ async def withhold(session: Session, record: bytes, header: HeaderFields) -> tup
     plan = await withholding.plan_records(session, [record])
     conditions = [*plan.conditions, *naming([(anchored_record.author, name)])]
     (consent_id, *_), committed = await withholding.apply(session, replace(plan, conditions=conditions))
+    if unread_count := len(plan.unread):
+        raise Refused(
+            "consent.parts_unread",
+            f"consent {consent_id.hex()} withholds the record, but {unread_count} records could not be checked",
+        )
     return consent_id, cast(Committed, committed)  # A plan with conditions is always submitted.
 
 
