@@ -164,6 +164,14 @@ def invited_reader(credentials: Credentials, subject: bytes | None, state: State
     return Visitor(caller, foreign.employer(state, caller) or caller, time_ms, is_invited=True)
 
 
+def is_representative(credentials: Credentials, subject: bytes | None, state: StateReader) -> bool:
+    """Return whether the caller is the subject's guardian or delegate."""
+    caller = _caller(state, credentials)
+    if caller is None or subject is None or caller == subject:
+        return False
+    return representation.capacity_of(state, caller, subject, credentials.time_ms) is not None
+
+
 def _identity_kind(state: StateReader, identity_id: bytes | None) -> str | None:
     stored_identity = None if identity_id is None else identity.IDENTITIES.get(state, identity_id)
     return None if stored_identity is None else stored_identity.kind

@@ -29,7 +29,7 @@ from consilium.ledger.receipt_format import TransactionStatement, VerdictStateme
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import Transaction
 from consilium.node.metrics.registry import Metrics
-from consilium.node.portal import access
+from consilium.node.portal import access, representatives
 from consilium.node.portal.chart_index import CHARTS_MAX, ChartIndex
 from consilium.node.portal.other_members import VisibleEvents, Visitor
 from consilium.node.rpc.api import NodeApi
@@ -183,19 +183,20 @@ def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method
             return await _authorise(api, query_rule, credentials, query, method.name)
 
         visitor = await authorise()
-        if rule is _events_rule and (visitor or method.websocket):
-            visible_events = VisibleEvents(
-                api, host.state, params.subject and bytes(params.subject), index_of
-            )
+        if rule is _events_rule:
+            subject = params.subject and bytes(params.subject)
+            visible_events = VisibleEvents(api, host.state, subject, index_of)
             checked_height = None
 
             async def event_filter(page: list[EventAt]) -> list[EventAt]:
                 nonlocal visitor, checked_height
-                if (
-                    page and page[-1].cursor.height != checked_height
-                ):  # A subscription ends with the permission.
+                # A subscription ends with the permission.
+                if page and (visitor or method.websocket) and page[-1].cursor.height != checked_height:
                     visitor, checked_height = await authorise(), page[-1].cursor.height
-                return await visible_events.filter(visitor, page) if visitor else page
+                if visitor:
+                    return await visible_events.filter(visitor, page)
+                credentials = access.Credentials(key, clock())
+                return await representatives.visible_events(host.state, credentials, subject, page)
 
             context = replace(context, event_filter=event_filter)
         result = await method.handler(context, params)

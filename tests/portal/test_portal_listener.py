@@ -9,11 +9,14 @@ import pytest
 
 from consilium import sdk
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access as reading
+from consilium.client.operations.consent import representation
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.encrypted_calls import open_answer, seal_call
 from consilium.client.rpc.portal_client import PortalClient
 from consilium.client.wallet.pseudonyms import institutions_of
+from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.node.portal.access import token_digest
@@ -136,6 +139,27 @@ async def test_another_members_employee_sees_a_chart_only_while_the_patient_cons
             assert await portal.call("receipt.get", **query, token=token_of(cluster.session(0)))
             with pytest.raises(Refused, match=r"portal\.unauthorised"):
                 await portal.call("receipt.get", **query, token=token_of(eve))
+
+
+async def test_a_representative_does_not_see_a_gateways_request_for_sensitive_records(network, cluster):
+    ada, ben, clinic = cluster.patient, await cluster.new_patient(), cluster.session(1)
+    until_ms = await ada.tip_ms() + 86_400_000
+    await representation.appoint(
+        ada, await representation.appointment(ada, ben.identity, "delegate", until_ms)
+    )
+    class_map = await sdk.records.class_map_from(ada, ada.wallet)
+    await cluster.wait_level()
+    transactions = []
+    for category, is_automated in ((HIV, True), (HIV, False), (GENERAL, True)):
+        compartments = [class_map.compartment(category)]
+        request = await reading.request(clinic, "TREAT", compartments=compartments, automated=is_automated)
+        transactions.append(request.transaction.hex())
+    await cluster.wait_level()
+    async with RpcClient(network[1]) as portal:
+        for caller, expected in ((ada, transactions), (ben, transactions[1:])):
+            query = {"subject": ada.identity.hex(), "kinds": ["access.decided"], "token": token_of(caller)}
+            events = (await portal.call("events.list", **query))["events"]
+            assert [row["event"]["transaction"] for row in events] == expected
 
 
 async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network, cluster, visitor):
