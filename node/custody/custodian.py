@@ -31,6 +31,7 @@ from consilium.client.crypto.envelope import (
 )
 from consilium.client.crypto.listing_types import described_type
 from consilium.client.crypto.obligations import facts_of, open_conditions
+from consilium.client.crypto.part_tags import is_untagged_original
 from consilium.client.crypto.record_streams import split_head
 from consilium.client.crypto.release import (
     RecordPartial,
@@ -802,7 +803,9 @@ class Custodian:
             )
         except Refused:
             return None
-        return Described(facts_of(record.author, header.fields), record.bundle)
+        return Described(
+            facts_of(record.author, header.fields), record.bundle, is_untagged_original(header.fields)
+        )
 
     def _handed_key(self, digest: bytes) -> bytes | None:
         return None if self._received_store is None else self._received_store.handed_key(digest)

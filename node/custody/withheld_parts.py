@@ -1,8 +1,8 @@
 """Find the parts of withheld records from their headers, so that a custodian refuses those that no consent names.
 
 For example, Ada withholds a report, and the laboratory later sends a correction with a new result. The new result and
-the new HL7 v2 message are withheld too. Headers from before 0.6.0 name only a report's results, so the patient's own
-client names the other parts of such records.
+the new HL7 v2 message are withheld too. Headers from before 0.6.0 name only a report's results. An older original
+goes with any record of its bundle, and a file goes once all records of its bundle that could have it are withheld.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from consilium.client.crypto.envelope import reference_tag
-from consilium.client.crypto.part_tags import MORE_CONVERTED, converted_tag, file_tag
+from consilium.client.crypto.part_tags import FILE_PATHS, MORE_CONVERTED, converted_tag, file_tag
 from consilium.contracts.kernel.conditions import Condition, RecordFacts, meets
 from consilium.runtime.cache import BoundedCache
 
@@ -26,6 +26,7 @@ class Described(NamedTuple):
 
     facts: RecordFacts
     bundle: bytes
+    is_untagged_original: bool = False
 
 
 class ChartHeaders:
@@ -71,7 +72,7 @@ def owners_of_parts(
             ids_by_link[described.facts.institution, link].append(record_id)
     owners = {
         record_id: facts
-        for record_id, (facts, _) in chart.items()
+        for record_id, (facts, *_) in chart.items()
         if any(meets(condition, facts) for condition in conditions)
     }
     unvisited = list(owners)
@@ -84,7 +85,28 @@ def owners_of_parts(
             if part_id is not None and part_id not in owners:
                 owners[part_id] = owners[record_id]
                 unvisited.append(part_id)
-    return owners
+    return _untagged_files(chart, owners) | owners
+
+
+def _untagged_files(
+    chart: Mapping[bytes, Described], owners: Mapping[bytes, RecordFacts]
+) -> dict[bytes, RecordFacts]:
+    """Find the files that no header names, and that can only belong to withheld records of their bundle."""
+    named_links: set[bytes] = set()
+    holders_by_bundle: defaultdict[bytes, list[RecordFacts | None]] = defaultdict(list)
+    for record_id, (facts, bundle, is_original) in chart.items():
+        if facts.resource_type in FILE_PATHS and not is_original:
+            named_links.update(b"file" + tag for tag in facts.related)
+            holders_by_bundle[facts.institution + bundle].append(owners.get(record_id))
+    return {
+        record_id: owner
+        for record_id, described in chart.items()
+        if described.facts.resource_type == "Binary"
+        and named_links.isdisjoint(_links_to(record_id, described))
+        and (holders := holders_by_bundle.get(described.facts.institution + described.bundle))
+        and all(holders)
+        and (owner := holders[0])
+    }
 
 
 def _links_to(record_id: bytes, described: Described) -> Iterator[bytes]:
@@ -98,7 +120,7 @@ def _links_to(record_id: bytes, described: Described) -> Iterator[bytes]:
         yield from (b"file" + file_tag(name) for name in names)
     elif facts.resource_type == "DocumentReference":
         yield from (b"holds" + tag for tag in facts.related)
-        if MORE_CONVERTED in facts.related:
+        if described.is_untagged_original or MORE_CONVERTED in facts.related:
             yield b"bundle" + described.bundle
 
 

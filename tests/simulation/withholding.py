@@ -27,7 +27,7 @@ from consilium.testkit.simulation.actions import inputs, people
 
 NORTH, SOUTH = "North", "South"
 _names = iter(
-    ("Ada", "Berit", "Carmen", "Dilek", "Eshe", "Freya", "Gudrun", "Hana", "Ilse", "Jolanta", "Kaisa")
+    ("Ada", "Berit", "Carmen", "Dilek", "Eshe", "Freya", "Gudrun", "Hana", "Ilse", "Jolanta", "Kaisa", "Lena")
 )
 _numbers = itertools.count(1)
 
@@ -223,18 +223,49 @@ async def a_correction_by_another_way_stays_withheld(world):
 async def a_denial_from_an_earlier_release_gets_its_parts(world):
     chart = await Chart.enrol(world)
     with patch("consilium.ingest.payloads.with_part_tags", lambda header, resource: header):
-        await chart.write(*letter("old"))
+        await chart.write(*letter("old"), *letter("kept"))
+        await chart.write(*letter("single"))
     await chart.write(*letter("new"))
-    for name in ("old", "new"):
+    for name in ("old", "single", "new"):
         header, author = (
             (await chart.record("DocumentReference", f"mark-{name}")).header.fields,
             chart.north.identity,
         )
         condition = Condition(0, instances=list(facts_of(author, header).instances), institutions=[author])
         await sdk.consent.grant_provisions(chart.session, provisions_for(1), conditions=[condition])
-    assert await chart.shared_markers() == {"oldfile"}
+    assert await chart.shared_markers() == {"oldfile", "kept", "keptfile"}
     await chart.apply(await sdk.withholding.plan_missing_parts(chart.session))
-    assert await chart.shared_markers() == set()
+    assert await chart.shared_markers() == {"kept", "keptfile"}
+
+
+async def an_original_goes_without_being_named_whichever_release_stored_it(world):
+    chart = await Chart.enrol(world)
+
+    async def import_report(name):
+        segments = [
+            f"OBR|1||{name}|24326-1^Panel^LN|||{chart.time(1):{inputs.HL7_TIME}}{'|' * 18}F",
+            f"OBX|1|ST|T1^Test 1^L||mark-{name}||||||F",
+            f"OBX|2|ST|T2^Test 2^L||mark-beside{name}||||||F",
+        ]
+        inputs.next_second(world)
+        message = inputs.hl7_message(world, world.person(chart.name), "ORU^R01", name, segments)
+        await inputs.import_file(world, chart.north, chart.name, message)
+        await world.settle()
+
+    with patch("consilium.ingest.payloads.with_part_tags", lambda header, resource: header):
+        await import_report("old")
+        await chart.report("F1", "mark-fed", "mark-besidefed", collected=chart.time(2))
+    await import_report("new")
+    for name in ("old", "new", "fed"):
+        result = await chart.record("Observation", f"mark-{name}")
+        facts = facts_of(chart.north.identity, result.header.fields)
+        condition = Condition(0, instances=list(facts.instances), institutions=[facts.institution])
+        await sdk.consent.grant_provisions(chart.session, provisions_for(1), conditions=[condition])
+        plan = await sdk.withholding.plan_records(chart.session, [result.record])
+        assert (len(plan.withheld), plan.unread) == (2, set())
+    assert await chart.shared_markers() == {"besideold", "besidenew", "besidefed"}
+    await chart.apply(await sdk.withholding.plan_missing_parts(chart.session))
+    assert not (await sdk.withholding.plan_missing_parts(chart.session)).withheld
 
 
 async def forty_separate_choices_can_each_be_undone(world):
@@ -345,6 +376,7 @@ SCENARIOS = (
     parts_that_arrive_later_are_withheld_too,
     a_correction_by_another_way_stays_withheld,
     a_denial_from_an_earlier_release_gets_its_parts,
+    an_original_goes_without_being_named_whichever_release_stored_it,
     forty_separate_choices_can_each_be_undone,
     a_shared_file_stays_withheld_until_both_letters_are_shared,
     a_stay_is_withheld_in_both_accounts_and_shared_again,

@@ -33,7 +33,8 @@ export function planRecords(chart: ChartLinks, recordIds: string[], rules: Condi
   const family = new Family(chart, recordIds);
   const { taken, shared, unread } = family.select("withhold");
   const listedIds = without(taken.filter((id) => chart.links.has(id)), selectedBy(chart, rules));
-  const namelessIds = listedIds.filter((id) => !lastingName(chart, id).length);
+  // An original from a file has no name, but custodians find it from its converted records.
+  const namelessIds = without(listedIds, [...family.originals]).filter((id) => !lastingName(chart, id).length);
   return { ...NO_CHANGE, changed: without(taken, [...namelessIds, ...chart.unreadIds()]), sharers: [...new Set(Object.values(shared).flat())],
     unread: [...new Set([...unread, ...namelessIds, ...(family.isComplete ? [] : chart.unreadIds())])], conditions: [...rules, ...listing(chart, listedIds)] };
 }
@@ -67,6 +68,6 @@ export function planSharing(chart: ChartLinks, recordIds: string[], denials: Map
 /** Plans to withhold the parts that her denials do not name. `kept` has the records that they name. */
 export function planMissingParts(chart: ChartLinks, denials: Map<string, Denial>): Plan {
   const kept = selectedBy(chart, [...denials.values()].flat());
-  const changed = without(withParts(chart, kept).filter((id) => chart.links.has(id)), kept);
+  const changed = without(withParts(chart, kept).filter((id) => chart.links.has(id) && lastingName(chart, id).length), kept);
   return { ...NO_CHANGE, changed, kept, conditions: listing(chart, changed) };
 }

@@ -17,12 +17,14 @@ from consilium.formats.fhir.display import select
 
 ORIGINAL_TITLE: Final = "The original of records that were made from it"
 """The attachment title that marks an HL7 v2 or C-CDA original, also one from an earlier release."""
-_FILE_PATHS: Final = {
+FILE_PATHS: Final = {
     "Communication": "payload.contentAttachment.url",
     "DiagnosticReport": "presentedForm.url",
     "DocumentReference": "content.attachment.url",
     "Media": "content.url",
 }
+MESSAGE_ID_PREFIX: Final = "v2-message-"
+"""The start of the id of an original that arrived by MLLP. One from a file has no id."""
 MORE_CONVERTED: Final = reference_tag("converted: more")
 """The last tag of an original whose header has no room for all its converted records."""
 
@@ -42,11 +44,21 @@ def visit_name(identifier: Mapping[str, Any]) -> str:
     return f"Encounter?identifier={identifier.get('system', '')}|{identifier.get('value', '')}"
 
 
+def is_untagged_original(header: HeaderFields) -> bool:
+    """Return whether a header looks like that of an original from before 0.6.0, which names no converted records."""
+    is_bare = not (header.resource_id or header.full_url or header.authors or header.period_start_ms)
+    return (
+        header.resource_type == "DocumentReference"
+        and not header.related
+        and (is_bare or header.resource_id.startswith(MESSAGE_ID_PREFIX))
+    )
+
+
 def with_part_tags(header: HeaderFields, resource: Mapping[str, Any]) -> HeaderFields:
     """Return a header that also names a resource's files and the records that were converted from it."""
-    if header.resource_type not in _FILE_PATHS:
+    if header.resource_type not in FILE_PATHS:
         return header
-    urls = [url for url in select(resource, _FILE_PATHS[header.resource_type]) if isinstance(url, str)]
+    urls = [url for url in select(resource, FILE_PATHS[header.resource_type]) if isinstance(url, str)]
     file_names = [
         name
         for url in (url.partition("/_history")[0] for url in urls)

@@ -12,11 +12,12 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final
 
+from consilium.client.crypto.part_tags import MESSAGE_ID_PREFIX
 from consilium.ingest.readers.converted import Json
 from consilium.ledger.crypto import Tag
 
 ID_BYTES: Final = 16
-ORIGINAL: Final = "DocumentReference/v2-message-"
+ORIGINAL: Final = f"DocumentReference/{MESSAGE_ID_PREFIX}"
 """The prefix of references to stored original messages."""
 _SECRET: Final = Tag("consilium/messages/1")
 _NAME: Final = Tag("consilium/messages-name/1")

@@ -61,7 +61,12 @@ def for_records(
     selection = family.select("withhold")
     read_ids = selection.taken & chart.links.keys()
     listed_ids = read_ids - selected(chart, rules)
-    nameless_ids = {record_id for record_id in listed_ids if not lasting_name(chart.links[record_id].header)}
+    # An original from a file has no name, but custodians find it from its converted records.
+    nameless_ids = {
+        record_id
+        for record_id in listed_ids - family.originals
+        if not lasting_name(chart.links[record_id].header)
+    }
     return Plan(
         chart,
         withheld=selection.taken - nameless_ids - chart.unread_ids(),
@@ -91,9 +96,8 @@ def for_stay(
 def for_missing_parts(chart: ChartLinks, denials: Mapping[bytes, Denial]) -> Plan:
     """Plan to withhold the parts that these denials do not name. `kept` has the records that they name."""
     selected_ids = selected(chart, [condition for denial in denials.values() for condition in denial])
-    missing_ids = (
-        frozenset(Family(chart, selected_ids).select("withhold").taken & chart.links.keys()) - selected_ids
-    )
+    part_ids = (Family(chart, selected_ids).select("withhold").taken & chart.links.keys()) - selected_ids
+    missing_ids = frozenset(part_id for part_id in part_ids if lasting_name(chart.links[part_id].header))
     return Plan(
         chart, missing_ids, kept=frozenset(selected_ids), conditions=naming(_names_of(chart, missing_ids))
     )
