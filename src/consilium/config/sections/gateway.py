@@ -157,7 +157,7 @@ class IntakeSection(Section, frozen=True):
             ge=1024 * 1024,
             le=2**40,
             description="The most disk space for data that was accepted over FHIR or HL7 v2 and is waiting to be "
-            "recorded.",
+            "recorded. Critical results and Consents may use a quarter more.",
         ),
     ] = 4 * 1024 * 1024 * 1024
     review_bytes: Annotated[

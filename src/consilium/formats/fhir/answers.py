@@ -6,6 +6,7 @@ outcome depends only on the current versions of the answers, and not on the sequ
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 from typing import Any, Final, Literal
 
@@ -23,6 +24,7 @@ OUTCOME_OF_STATUS: Final[Mapping[str, Outcome]] = {
 }
 """What an answer says by itself. Any other status withdraws the answer."""
 OUTPUTS_MAX: Final = 16
+_PENDING: Final = re.compile(r"pend|follow|progress|await|folgt|ausstehend|in arbeit", re.IGNORECASE)
 _REPORT_CONTENT: Final = ("result", "conclusion", "conclusionCode", "presentedForm", "media", "imagingStudy")
 
 
@@ -43,7 +45,15 @@ def status_of(resource: Mapping[str, Any]) -> str:
     status = text(resource.get("status"))
     if (resource.get("resourceType"), status) == ("DiagnosticReport", "unknown"):
         return status if any(map(resource.get, _REPORT_CONTENT)) else "registered"
+    if (resource.get("resourceType"), status) == ("Observation", "registered") and any(
+        name.startswith("value") and not _is_placeholder(resource[name]) for name in resource
+    ):
+        return "preliminary"  # It repeats a detail of the order, and no later version follows.
     return (text(resource.get("docStatus")) or status) if status == "current" else status
+
+
+def _is_placeholder(value: Any) -> bool:
+    return _PENDING.search(text(value) or concept_text(value)) is not None
 
 
 def title_of(resource: Mapping[str, Any]) -> str:
@@ -81,4 +91,9 @@ def _finishes(ended: Answer, unfinished: Answer) -> bool:
     """Return whether an ended answer makes an unfinished one obsolete. Some senders write it as another resource."""
     if ended.resource_type == unfinished.resource_type:
         return ended.title == unfinished.title
-    return (ended.resource_type, unfinished.resource_type) == ("DiagnosticReport", "Observation")
+    # A final report can list a culture that has no result yet.
+    is_awaited = unfinished.status == "registered" and ended.status != "cancelled"
+    return not is_awaited and (ended.resource_type, unfinished.resource_type) == (
+        "DiagnosticReport",
+        "Observation",
+    )

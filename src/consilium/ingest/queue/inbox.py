@@ -41,6 +41,8 @@ from consilium.ingest.queue.tables import (
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
+URGENT_RESERVE_SHARE: Final = 0.25
+"""The share by which critical results and Consents may exceed the limit of waiting bytes."""
 STATUS_RETENTION_MS: Final = 90 * 24 * 60 * 60 * 1000
 """How long a finished batch's status is kept."""
 GROUP_PARTS_MAX: Final = 100
@@ -248,7 +250,11 @@ class Inbox:
             return
         size = sum(len(contents) for *_, contents in parts)
         pending_bytes, first_number = add_to_totals(transaction, size, len(parts))
-        if pending_bytes > self._bytes_max:
+        is_urgent = any(
+            row.consents or any(priority == queued_patients.CRITICAL for _, priority in row.priorities)
+            for row in rows
+        )
+        if pending_bytes > self._bytes_max * (1 + URGENT_RESERVE_SHARE if is_urgent else 1):
             raise Refused(
                 "receiving.full",
                 f"{pending_bytes} bytes are waiting to be recorded; the limit is {self._bytes_max}",

@@ -109,6 +109,20 @@ def test_a_report_without_a_status_or_content_is_no_answer(orc, outcome):
     assert outcome_of_resources(message("", orc=orc).one("DiagnosticReport")) == outcome
 
 
+@pytest.mark.parametrize(
+    ("value", "status", "outcome"),
+    [
+        ("", "I", "started"),
+        ("Pending", "I", "started"),
+        ("No growth", "F", "replied"),
+        ("Throat", "O", "replied"),
+    ],
+)
+def test_a_final_report_does_not_end_an_order_while_a_result_is_pending(value, status, outcome):
+    converted = message("F", f"OBX|1|ST|600-7^Culture^LN||{value}||||||{status}")
+    assert outcome_of_resources(converted.one("DiagnosticReport"), converted.one("Observation")) == outcome
+
+
 def test_a_fhir_report_without_a_status_does_not_finish_a_preliminary_result():
     report = {
         "resourceType": "DiagnosticReport",

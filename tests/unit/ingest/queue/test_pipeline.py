@@ -328,6 +328,18 @@ async def test_a_full_queue_rejects_the_batch_and_stores_nothing(opened: Opened)
         await hospital.road.take(delivery(ADA))
 
 
+async def test_a_full_queue_still_takes_a_critical_result(opened: Opened) -> None:
+    def large(size, name, **elements):
+        return Change(f"Observation/{name}", pulse(190, name, note=[{"text": "x" * size}], **elements))
+
+    flag = {"system": "http://terminology.hl7.org/CodeSystem/v3-ObservationInterpretation", "code": "HH"}
+    async with opened(records=False, waiting_bytes=1024 * 1024) as hospital:
+        await hospital.road.take(delivery(ADA, large(1_000_000, "7")))
+        with pytest.raises(Refused, match=r"receiving\.full"):
+            await hospital.road.take(delivery(ADA, large(100_000, "8")))
+        await hospital.road.take(delivery(ADA, large(100_000, "8", interpretation=[{"coding": [flag]}])))
+
+
 async def test_recording_continues_after_a_temporarily_full_disk(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
