@@ -2,7 +2,7 @@
 
 For example, Ada withholds a report, and the laboratory later sends a correction with a new result. The new result and
 the new HL7 v2 message are withheld too. Headers from before 0.6.0 name only a report's results. An older original
-goes with any record of its bundle, and a file goes once all records of its bundle that could have it are withheld.
+goes with any record of its bundle, and an older file goes once all documents of its bundle are withheld.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from consilium.client.crypto.envelope import reference_tag
-from consilium.client.crypto.part_tags import FILE_PATHS, MORE_CONVERTED, converted_tag, file_tag
+from consilium.client.crypto.part_tags import FILE_PATHS, MORE_CONVERTED, TAGGED, converted_tag, file_tag
 from consilium.contracts.kernel.conditions import Condition, RecordFacts, meets
 from consilium.runtime.cache import BoundedCache
 
@@ -91,21 +91,23 @@ def owners_of_parts(
 def _untagged_files(
     chart: Mapping[bytes, Described], owners: Mapping[bytes, RecordFacts]
 ) -> dict[bytes, RecordFacts]:
-    """Find the files that no header names, and that can only belong to withheld records of their bundle."""
-    named_links: set[bytes] = set()
-    holders_by_bundle: defaultdict[bytes, list[RecordFacts | None]] = defaultdict(list)
+    """Find the old files of each bundle whose documents are all withheld. Without documents, its reports decide."""
+    document_ids: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    report_ids: defaultdict[bytes, list[bytes]] = defaultdict(list)
     for record_id, (facts, bundle, is_original) in chart.items():
         if facts.resource_type in FILE_PATHS and not is_original:
-            named_links.update(b"file" + tag for tag in facts.related)
-            holders_by_bundle[facts.institution + bundle].append(owners.get(record_id))
+            ids_by_bundle = report_ids if facts.resource_type == "DiagnosticReport" else document_ids
+            ids_by_bundle[facts.institution + bundle].append(record_id)
+    owner_by_bundle = {
+        bundle: owners[holder_ids[0]]
+        for bundle, holder_ids in (report_ids | document_ids).items()
+        if all(holder_id in owners for holder_id in holder_ids)
+    }
     return {
         record_id: owner
-        for record_id, described in chart.items()
-        if described.facts.resource_type == "Binary"
-        and named_links.isdisjoint(_links_to(record_id, described))
-        and (holders := holders_by_bundle.get(described.facts.institution + described.bundle))
-        and all(holders)
-        and (owner := holders[0])
+        for record_id, (facts, bundle, _) in chart.items()
+        if facts.resource_type == "Binary" and TAGGED not in facts.related
+        if (owner := owner_by_bundle.get(facts.institution + bundle))
     }
 
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from consilium.client.rpc.results import EventAt
-from consilium.contracts.access.accounting import DECIDED, AccessDecided
+from consilium.contracts.access.accounting import DECIDED, RELEASED, AccessDecided, RecordsReleased
 from consilium.contracts.kernel.compartments import is_general
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
@@ -29,10 +29,18 @@ async def visible_events(
             return page
         return [row for row in page if not _is_sensitive_request(newest_state, row.event)]
 
-    return await asyncio.to_thread(select) if any(row.event.kind == DECIDED.name for row in page) else page
+    return (
+        await asyncio.to_thread(select)
+        if any(row.event.kind in (DECIDED.name, RELEASED.name) for row in page)
+        else page
+    )
 
 
 def _is_sensitive_request(state: StateReader, event: Event) -> bool:
+    if (
+        event.kind == RELEASED.name
+    ):  # It names its request, and her accounting hides it from a representative too.
+        return not is_general(state, codec.decode(event.data, RecordsReleased, EVENT_BYTES_MAX).compartment)
     if event.kind != DECIDED.name:
         return False
     decision = codec.decode(event.data, AccessDecided, EVENT_BYTES_MAX)

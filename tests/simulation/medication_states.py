@@ -251,12 +251,23 @@ async def orders_that_ended_before_the_first_run_end_their_prescriptions(world):
             for status in statuses:
                 await patient.edit("PATCH", entry, {"status": status})
             tokens.append(token)
+        token, entry = await bea.prescribe(bea.order("Metformin 500 mg"))
+        await bea.edit("PATCH", entry, {"status": "on-hold"})
+        await bea.decide("resume", entry)
+        await bea.wait(9)
+        tokens.append(token)
         context.state[ended_orders._SEARCH] = ended_orders._EarlierCorrections("")
     with patch.object(ended_orders, "CHARTS_PER_RUN_MAX", 1):
         for _ in range(12):
             await ana.wait(6)
     refusals = [await ana.refusal(token) for token in tokens]
-    assert refusals == ["prescription.cancelled", "prescription.on_hold", "prescription.cancelled", None]
+    assert refusals == [
+        "prescription.cancelled",
+        "prescription.on_hold",
+        "prescription.cancelled",
+        None,
+        None,
+    ]
 
 
 async def an_order_that_is_active_again_releases_its_prescription(world):

@@ -224,8 +224,8 @@ async def a_denial_from_an_earlier_release_gets_its_parts(world):
     chart = await Chart.enrol(world)
     with patch("consilium.ingest.payloads.with_part_tags", lambda header, resource: header):
         await chart.write(*letter("old"), *letter("kept"))
-        await chart.write(*letter("single"))
-    await chart.write(*letter("new"))
+        await chart.write(*letter("single"), fact("DiagnosticReport", "report", status="final"))
+    await chart.write(*letter("new"), letter("alone")[1])
     for name in ("old", "single", "new"):
         header, author = (
             (await chart.record("DocumentReference", f"mark-{name}")).header.fields,
@@ -233,9 +233,9 @@ async def a_denial_from_an_earlier_release_gets_its_parts(world):
         )
         condition = Condition(0, instances=list(facts_of(author, header).instances), institutions=[author])
         await sdk.consent.grant_provisions(chart.session, provisions_for(1), conditions=[condition])
-    assert await chart.shared_markers() == {"oldfile", "kept", "keptfile"}
+    assert await chart.shared_markers() == {"oldfile", "kept", "keptfile", "report", "alonefile"}
     await chart.apply(await sdk.withholding.plan_missing_parts(chart.session))
-    assert await chart.shared_markers() == {"kept", "keptfile"}
+    assert await chart.shared_markers() == {"kept", "keptfile", "report", "alonefile"}
 
 
 async def an_original_goes_without_being_named_whichever_release_stored_it(world):

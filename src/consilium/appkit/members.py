@@ -103,14 +103,18 @@ async def read_own(session: Session, record_id: bytes) -> dict[str, Any]:
         return {}
 
 
-async def newest_corrections(session: Session, patient: bytes) -> list[Corrected]:
-    """Return the last correction of each of the institution's records in a chart. Raises Refused `rpc.*`."""
+async def newest_corrections(session: Session, patient: bytes) -> list[tuple[Corrected, int]]:
+    """Return the last correction of each own record in a chart, with its time. Raises Refused `rpc.*`."""
     lines = await records_of(session.rpc, patient)
-    current_ids = {line.record for line in lines if line.later is None and line.author == session.identity}
-    return [
-        Corrected(line.later, line.record, patient)
+    times_ms = {
+        line.record: line.anchored_ms
         for line in lines
-        if line.later and line.later in current_ids
+        if line.later is None and line.author == session.identity
+    }
+    return [
+        (Corrected(line.later, line.record, patient), times_ms[line.later])
+        for line in lines
+        if line.later and line.later in times_ms
     ]
 
 

@@ -28,6 +28,9 @@ MESSAGE_ID_PREFIX: Final = "v2-message-"
 MORE_CONVERTED: Final = reference_tag("converted: more")
 """The last tag of an original whose header has no room for all its converted records."""
 
+TAGGED: Final = reference_tag("parts: tagged")
+"""Marks a header that would otherwise look like that of a file or an original from before 0.6.0."""
+
 
 def file_tag(name_tag: bytes) -> bytes:
     """Return the tag that says that a record has the file with this hashed name."""
@@ -56,6 +59,8 @@ def is_untagged_original(header: HeaderFields) -> bool:
 
 def with_part_tags(header: HeaderFields, resource: Mapping[str, Any]) -> HeaderFields:
     """Return a header that also names a resource's files and the records that were converted from it."""
+    if header.resource_type == "Binary" and not header.related:
+        return msgspec.structs.replace(header, related=(TAGGED,))
     if header.resource_type not in FILE_PATHS:
         return header
     urls = [url for url in select(resource, FILE_PATHS[header.resource_type]) if isinstance(url, str)]
@@ -72,4 +77,6 @@ def with_part_tags(header: HeaderFields, resource: Mapping[str, Any]) -> HeaderF
     )
     if converted_tags and len(tags) > REFERENCES_MAX > len(header.related):
         tags[REFERENCES_MAX - 1] = MORE_CONVERTED
+    if not tags and not is_original and is_untagged_original(header):
+        tags = [TAGGED]
     return msgspec.structs.replace(header, related=tuple(tags[:REFERENCES_MAX]))

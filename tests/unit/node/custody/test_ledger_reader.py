@@ -106,6 +106,9 @@ def test_a_move_before_the_snapshot_is_known() -> None:
     chain.state.values[keys.ERASURE + some("erasure")] = codec.encode(erasure)
     follow_state(chain, index := AnchorIndex(MemoryKV()))
     reader = LedgerReader(chain, index)
+    with pytest.raises(Refused, match=r"chain\.before_snapshot"):
+        reader.erasures_of(PATIENT)
+    index.follow([], Place(BASE, EVENT_INDEX_LAST))
     assert (reader.erasures_of(PATIENT), reader.erasures_of(some("stranger"))) == ([some("erasure")], [])
 
 

@@ -100,13 +100,16 @@ class _EarlierCorrections:
 
     async def _search(self, context: JobContext, patient: bytes) -> None:
         for account in (await context.person(patient)).accounts:
-            for correction in await members.newest_corrections(context.session, account):
-                if changes := await _restrictions_after(context, correction):
+            for correction, time_ms in await members.newest_corrections(context.session, account):
+                if changes := await _restrictions_after(context, correction, time_ms):
                     await store_of(context).run(partial(_request_all, changes=changes), write=True)
         self._waiting_patients.discard(patient)
 
 
-async def _restrictions_after(context: JobContext, correction: members.Corrected) -> list[_Change]:
+async def _restrictions_after(
+    context: JobContext, correction: members.Corrected, time_ms: int = 0
+) -> list[_Change]:
+    """Return what a correction requires. An old one needs its time, so that it overrules no later decision."""
     saved_slips = {
         (account, order_id): saved_slip
         for account in (await context.person(correction.patient)).accounts
@@ -123,7 +126,7 @@ async def _restrictions_after(context: JobContext, correction: members.Corrected
         return []
     source = "entry" if any(map(chart_entries.order_ids, versions)) else "order"
     return [
-        _Change(Restriction(account, order_id, action, context.session.clock_ms), source)
+        _Change(Restriction(account, order_id, action, time_ms or context.session.clock_ms), source)
         for (account, order_id), saved_slip in saved_slips.items()
         if any([await _is_order_of(context, version, order_id, saved_slip) for version in versions])
     ]
