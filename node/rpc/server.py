@@ -55,6 +55,8 @@ from consilium.runtime.retry import RetryLater
 PATH: Final = "/rpc"
 KEEPALIVE_TIMEOUT_S: Final = 60.0
 BODY_TIMEOUT_S: Final = 60.0
+COMPRESSED_BYTES_MIN: Final = 16 * 1024
+COMPRESSED_BYTES_MAX: Final = 1024 * 1024
 WRITE_TIMEOUT_S: Final = 60.0
 SMALL_RESPONSE_BYTES_MAX: Final = 16 * 1024
 """A response of this size stays far below the limit at which a transport makes its writer wait."""
@@ -347,13 +349,21 @@ class RpcServer:
         )
         if response_body is None:
             return web.Response(status=204)
-        return web.Response(body=response_body, content_type="application/json")
+        response = web.Response(
+            body=response_body, content_type="application/json", zlib_executor_size=COMPRESSED_BYTES_MIN
+        )
+        # Only browsers send an origin. They may be on a slow connection, and other clients would only lose time.
+        if (
+            hdrs.ORIGIN in request.headers
+            and COMPRESSED_BYTES_MIN < len(response_body) <= COMPRESSED_BYTES_MAX
+        ):
+            response.enable_compression()
+        return response
 
     async def _socket(self, request: web.Request) -> web.StreamResponse:
         socket = web.WebSocketResponse(
             timeout=CLOSE_TIMEOUT_S,
             heartbeat=HEARTBEAT_S,
-            compress=False,
             max_msg_size=self._section.body_bytes_max,
             decode_text=False,
         )

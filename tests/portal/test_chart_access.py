@@ -88,6 +88,7 @@ async def guardian_at(visitor: Visitor, cluster: Any) -> tuple[Visitor, Wallet]:
     guardian = await visitor.somebody_else()
     await guardian.log_in(cluster, mother.wallet)
     await guardian.page.locator(".whose select").select_option(child.identity.hex())
+    await guardian.page.get_by_role("link", name="Conditions and allergies").click()
     await guardian.page.get_by_text("Penicillin").first.wait_for()
     return guardian, mother.wallet
 
@@ -319,8 +320,8 @@ async def follow_a_care_plan(visitor: Visitor, patient: Visitor) -> None:
     await patient.turn_to("home")
     card = patient.page.locator(".plan-card", has_text="Care plan: Hypertension")
     await card.locator("li", has_text="Kidney function").get_by_text("Due", exact=True).wait_for()
-    assert "Collect ramipril" not in await card.inner_text()  # Nobody has prescribed it.
-    assert "Review visit" not in await card.inner_text()
+    assert "Collect ramipril" not in await card.text_content()  # Nobody has prescribed it.
+    assert "Review visit" not in await card.text_content()
     await patient.look("home-care-plan")
 
 

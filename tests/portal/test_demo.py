@@ -379,6 +379,7 @@ async def check_care_plan(visitor: Visitor) -> None:
     reminder = page.get_by_role("heading", name="Reminder: Shingles vaccination")
     await reminder.wait_for()
     await visitor.take_picture("demo-plan-home")
+    await page.get_by_text("Goals and other activities").click()
     for activity, text in (
         ("Kidney function", "by St. Anna"),
         ("Blood pressure", "by Riverside"),
@@ -413,8 +414,11 @@ async def test_a_new_demo_user_sees_who_read_their_records(visitor: Visitor, add
     page = visitor.page
     await open_roles_page(visitor, address)
     await page.goto(await page.locator("[data-role=patient] a.button").get_attribute("href"))
+    await page.get_by_text("Metformin 500 mg").wait_for()
+    await page.get_by_role("link", name="Conditions and allergies").click()
     await page.get_by_text("Allergy to penicillin").first.wait_for()
-    await page.get_by_role("link", name="See who read the records").click()
+    await page.wait_for_function("() => customElements.get('cs-sharing')")  # The other pages are prefetched.
+    await visitor.turn_to("access")
     await page.get_by_text(READ).first.wait_for()
     await page.get_by_text("Checked on this device").wait_for()
 

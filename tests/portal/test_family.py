@@ -36,7 +36,7 @@ async def appoint(patient: Session, who: Session, capacity: Any = "guardian") ->
 
 
 async def switch_to(visitor: Visitor, name: str) -> None:
-    await visitor.page.get_by_label("Whose records?").select_option(label=name)
+    await visitor.page.locator(".whose select").select_option(label=name)
 
 
 async def code_of(visitor: Visitor) -> str:

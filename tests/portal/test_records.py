@@ -81,10 +81,12 @@ async def test_a_patient_reads_saves_and_erases_their_records(
     await expect(page.locator("#navigation a")).to_have_text(MENU)
     await expect(attention).to_contain_text("Nothing needs your attention.")
     assert await page.get_by_text("Depression").count() == 0
+    await page.get_by_text("These records list no current medicine.").wait_for()
+    await visitor.look("home")
+    await page.get_by_role("link", name="Conditions and allergies").click()
     await page.get_by_label("Show sensitive entries too").check()
     await page.locator("[data-section='problems.current']").get_by_text("Depression").wait_for()
-    await visitor.look("home")
-    await page.get_by_role("button", name="Show all: Vaccinations").click()
+    await page.get_by_role("link", name="Vaccinations").click()
     await page.get_by_role("heading", name="My vaccinations").wait_for()
 
     await page.get_by_role("link", name="More", exact=True).click()

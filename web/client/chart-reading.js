@@ -10,6 +10,8 @@ import { fetchRecords, read, request } from "./reading.js";
 const PLACES = 65_536;
 /** What a reader sees at first. */
 const NEWEST = 50;
+/** A shorter chart is read in one part, because the page with its older records would contain the newest again. */
+const SHORT_CHART_RECORDS = 200;
 /** Records in a page of a custodian. */
 const PAGE_RECORDS = 512;
 /** A page holds four times as many records if they are in segments. */
@@ -64,7 +66,7 @@ export async function readChart(session, lines, records, { purpose = "PATRQT", t
   const parts = [];
   for (let end = all.length; end > 0;) {
     let begin = end;
-    for (let room = parts.length ? PAGE_RECORDS : NEWEST; begin > 0 && (room > 0 || all[begin - 1].place === all[begin].place); begin--) {
+    for (let room = parts.length || all.length <= SHORT_CHART_RECORDS ? PAGE_RECORDS : NEWEST; begin > 0 && (room > 0 || all[begin - 1].place === all[begin].place); begin--) {
       room -= parts.length && segmentIds.has(all[begin - 1].record) ? SEGMENT_RECORD_WEIGHT : 1;
     }
     parts.push({ part: all.slice(begin, end), to: all[end]?.place ?? Infinity });

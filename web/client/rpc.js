@@ -7,6 +7,7 @@
 // connection is tried again until the call's time is up.
 
 import { Refused, require } from "./refused.js";
+import { askOverSocket } from "./shared-socket.ts";
 
 const CALL_MS = 30_000;
 const SILENCE_MS = 2_000;
@@ -17,6 +18,9 @@ const BATCH_MAX = 50;
 const ANSWER_BYTES_MAX = 96 * 1024 * 1024;
 const ONCE = new Set(["acts.carry", "patients.leave", "patients.take"]);
 const NOT_RUN = new Set(["rpc.busy", "rpc.shutting_down", "rpc.behind", "rpc.unreachable"]);
+
+/** The clients of a page share a socket, so their calls need distinct IDs. */
+let lastId = 0;
 
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -43,7 +47,6 @@ export class Rpc {
   /** Signs a token for a portal listener. @type {(() => string | Promise<string>) | null} */
   token = null;
   #current = 0;
-  #number = 0;
   /** The calls that wait for the next batch, by their method and parameters. */
   #gathered = new Map();
   /** The answer to a `node.status` request that has not been sent yet. @type {Promise<any> | null} */
@@ -118,7 +121,7 @@ export class Rpc {
   }
 
   #request(method, params) {
-    return { jsonrpc: "2.0", id: ++this.#number, method, params };
+    return { jsonrpc: "2.0", id: ++lastId, method, params };
   }
 
   #sendGathered() {
@@ -145,7 +148,7 @@ export class Rpc {
     try {
       for (let [wait, attempt] = [PAUSE_MS, 1]; ; [wait, attempt] = [Math.min(2 * wait, PAUSE_MS_MAX), attempt + 1]) {
         try {
-          return await this.#first(async (url) => read(await exchange(url, body, ended.signal), url), isOnce);
+          return await this.#first(async (url) => read((await askOverSocket(url, message, ended.signal)) ?? (await exchange(url, body, ended.signal)), url), isOnce);
         } catch (error) {
           if (ended.signal.aborted) throw new Refused("rpc.timeout", `no answer within ${timeoutMs} ms`);
           if (!NOT_RUN.has(error.code) || attempt === ATTEMPTS_MAX) throw error;

@@ -9,12 +9,15 @@ import { createHash } from "node:crypto";
 import { mkdir, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
-import { gzip } from "node:zlib";
+import { brotliCompress, constants, gzip } from "node:zlib";
 import { applicationsIn } from "./applications.mjs";
 import { bundlesFor } from "./bundles.mjs";
 import { withBundledCodecs } from "./dicom-codecs.ts";
 import { withoutIconLibraries } from "./icon-libraries.mjs";
+import { withCompactSodium } from "./sodium-text.mjs";
 
+/** Brotli saves a sixth more than gzip, but is slow. These limits select the bundles, and leave out the viewers. */
+const [BROTLI_BYTES_MIN, BROTLI_BYTES_MAX] = [50_000, 700_000];
 const here = import.meta.dirname;
 const folder = resolve(process.argv[2]);
 const made = `${folder}.new`;
@@ -34,7 +37,7 @@ async function served() {
   const scripts = { ...common, entryPoints: [{ in: "main.ts", out: "main" }, ...workers], outdir: made };
   const bundles = await bundlesFor(scripts, workers.map((worker) => worker.in));
   await build({ ...scripts, entryPoints: [...scripts.entryPoints, { in: "style.css", out: "style" }],
-    plugins: [...common.plugins, bundles], splitting: true, chunkNames: "parts/[hash]" });
+    plugins: [...common.plugins, bundles, withCompactSodium], splitting: true, chunkNames: "parts/[hash]" });
   // The demo's page is bundled alone, so that it does not change how the portal's scripts are split.
   await build({ ...common, entryPoints: [{ in: "demo/roles-page.ts", out: "demo" }], outdir: made });
   await writeFile(join(made, "demo.html"), await readFile(join(here, "demo", "demo.html")));
@@ -45,7 +48,11 @@ async function served() {
   for (const name of ["icon.svg", "index.html"]) await writeFile(join(made, name), await readFile(join(here, name)));
   for (const file of await readdir(made, { recursive: true, withFileTypes: true })) {
     const path = join(file.parentPath, file.name);
-    if (file.isFile()) await writeFile(`${path}.gz`, await promisify(gzip)(await readFile(path), { level: 9 }));
+    if (!file.isFile()) continue;
+    const content = await readFile(path);
+    await writeFile(`${path}.gz`, await promisify(gzip)(content, { level: 9 }));
+    if (content.length < BROTLI_BYTES_MIN || content.length > BROTLI_BYTES_MAX) continue;
+    await writeFile(`${path}.br`, await promisify(brotliCompress)(content, { params: { [constants.BROTLI_PARAM_QUALITY]: 10 } }));
   }
 }
 

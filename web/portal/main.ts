@@ -4,6 +4,7 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { keyed } from "lit/directives/keyed.js";
 import { Session } from "../client/session.js";
+import { shareSockets } from "../client/shared-socket.ts";
 import type { Recovery } from "./account/recoveries.ts";
 import { pagesFor } from "./area-pages.ts";
 import type { Listed } from "./areas.js";
@@ -109,6 +110,7 @@ class Portal extends Part {
 
   /** Logs a patient in. */
   async enter(home: Home): Promise<void> {
+    shareSockets();
     const opening = Session.open({ nodes: nodeAddress(), genesis: home.kept.genesis, wallet: home.wallet, inOutage: "refuse" });
     const [session, { admit }] = await Promise.all([opening, import("./account/login.ts"), import("./place.ts")]);
     keepDecisions(session, home);

@@ -12,12 +12,15 @@ import { subMenu } from "./menu.ts";
 import { about, has, t } from "./parts/language.js";
 import type { Page } from "./parts/page.js";
 import { Part } from "./parts/part.js";
-import { useNamesOf } from "./parts/people.ts";
+import { peopleChanges, personName, useNamesOf } from "./parts/people.ts";
 import "./parts/refusal.js";
 import { backLink } from "./parts/summary.ts";
 import "./parts/whose.js";
 import "./patient/overview.ts";
+import { homePrescriptions } from "./records/load-order.ts";
 import type { Shift } from "./shift/shift.js";
+
+const PREFETCH_DELAY_MS = 3_000;
 
 /** Returns whether the browser asks sites to save data. The portal then loads only the pages that the reader opens. */
 const savesData = (): boolean => Boolean((navigator as { connection?: { saveData: boolean } }).connection?.saveData);
@@ -54,6 +57,18 @@ class Place extends Part {
     return this.querySelector(".page") as HTMLElement;
   }
 
+  readonly #showName = (): void => this.requestUpdate();
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    peopleChanges.addEventListener("change", this.#showName);
+  }
+
+  override disconnectedCallback(): void {
+    super.disconnectedCallback();
+    peopleChanges.removeEventListener("change", this.#showName);
+  }
+
   override willUpdate(): void {
     if (this.home) useNamesOf(this.session, this.home);
   }
@@ -61,11 +76,13 @@ class Place extends Part {
   override render(): TemplateResult {
     const { page, pages, path, session, home, patient, restriction } = this;
     const isForOther = this.#isForOther;
+    const isHome = Boolean(home) && page.name === "home";
+    const personShown = isHome && (isForOther ? personName(session, patient) : session.wallet.label);
     const lead = has(`${page.name}.lead`) && !restriction ? html`<p class="lead">${about(!isForOther, `${page.name}.lead`)}</p>` : nothing;
     return html`${home ? html`<cs-death-notice .session=${session} @vetoed=${() => this.#show()}></cs-death-notice>` : nothing}
       ${page.parent ? backLink(`#/${page.parent}`, t(`${page.parent}.title`)) : this.shift ? nothing : subMenu(pages, page)}
-      <header class="title"><h1 tabindex="-1">${about(!isForOther, `${page.name}.title`)}</h1>${lead}</header>
-      ${this.#hasSwitcher ? html`<cs-whose .session=${session} .patient=${patient}></cs-whose>` : nothing}
+      <header class="title"><h1 tabindex="-1">${personShown ? html`<bdi>${personShown}</bdi>` : about(!isForOther, `${page.name}.title`)}</h1>${lead}</header>
+      ${this.#hasSwitcher ? html`<cs-whose .session=${session} .patient=${patient} .isCompact=${isHome}></cs-whose>` : nothing}
       <cs-refusal .error=${this.refusal}></cs-refusal>
       ${home && pages.length ? keyed(patient, html`<cs-overview .session=${session} .home=${home} .patient=${patient} .pages=${pages} .page=${page} .path=${path}
         .savesData=${savesData()}></cs-overview>`) : nothing}
@@ -89,7 +106,9 @@ class Place extends Part {
     delete container.dataset.shown;
     [this.refusal, this.restriction] = [null, null];
     // If the node does not answer, the earlier roles apply, and the page shows the error.
-    const roles = home ? refreshRelations(session).catch(() => {}) : null;
+    const loadRoles = () => (home ? refreshRelations(session).catch(() => {}) : null);
+    const isOwnHome = page.name === "home" && !this.#isForOther;
+    const roles = isOwnHome ? null : loadRoles();
     let replacement;
     try {
       [replacement] = await Promise.all([page.replacement?.(shift, path), page.load(), this.#isForOther && roles]);
@@ -108,12 +127,15 @@ class Place extends Part {
     }
     const address = [patient, page.name, ...path].join("/");
     const last = this.#elements.get(address)?.last ?? null;
-    const element = Object.assign(document.createElement(replacement ?? page.element) as Page, { path, session, home, shift, patient, last, listed: page });
+    const element = Object.assign(document.createElement(replacement ?? page.element) as Page, { path, session, home, shift, patient, last, listed: page, allPages: this.pages });
     this.#elements.set(address, element);
     container.replaceChildren(element);
     for (const [key, earlier] of this.#elements) if (!earlier.last && earlier !== element) this.#elements.delete(key);
     container.dataset.shown = page.name;
-    if (!savesData()) for (const other of this.pages) other.load().catch(() => {});
+    if (isOwnHome) void homePrescriptions.ended().then(loadRoles);
+    // Many visits end on *Home*, and a patient's other pages must not compete with her records for a slow connection.
+    if (savesData() || page.name === "home") return;
+    setTimeout(() => this.pages.forEach((other) => other.load().catch(() => {})), shift ? 0 : PREFETCH_DELAY_MS);
   }
 }
 customElements.define("cs-place", Place);

@@ -5,8 +5,8 @@
 - *summary*, *summary_all*: the time from opening another institution's chart (`--chart`) until the clinician sees the
   medications and all allergies, and until every record is loaded. The FHIR endpoint is new, so it has cached nothing.
 - *summary_again*: the same as *summary* in a second browser, while the endpoint still has the chart.
-- *home*, *home_lists*, *home_all*: the time from that patient's login until Home shows all tasks, until it shows the
-  medications and all allergies, and until every record is loaded.
+- *home*, *home_lists*, *home_all*: the time from that patient's login until Home shows all tasks, until it shows a
+  medicine, and until every record is loaded.
 - *log*: the time from opening *Who saw them* until every entry is verified and the newest are shown.
 
 Each round uses a new browser profile. The browser and the nodes share the machine. `chart_target_ms` is the
@@ -66,6 +66,7 @@ BYTES_LOADED_SCRIPT: Final = """
 () => performance.getEntries().reduce((sum, one) => sum + (one.encodedBodySize ?? 0), 0)
 """
 TASKS: Final = "[data-section='attention'][aria-busy='false']"
+HOME_MEDICINES: Final = "cs-home .medicines:is(:has(.name-of), :not(:has(.busy)))"
 PAGE_TIMING_SCRIPT: Final = """
 async ([name, ...selectors]) => {
   const deadline = performance.now() + 120_000;
@@ -229,7 +230,7 @@ async def _open_home(browser: Browser, address: str, file: Path) -> list[float]:
     async with await browser.new_context(locale="en-GB", viewport={"width": 1440, "height": 900}) as context:
         page = await context.new_page()
         await page.goto(address)
-        timing = page.evaluate(PAGE_TIMING_SCRIPT, ["", TASKS, SUMMARY])
+        timing = page.evaluate(PAGE_TIMING_SCRIPT, ["", TASKS, HOME_MEDICINES])
         return list((await asyncio.gather(timing, _unlock(page, file)))[0])
 
 

@@ -136,7 +136,7 @@ def take_screenshots(program: str, address: str) -> None:
         consent.get_by_role("dialog").wait_for(state="hidden")
         consent.close()
         home = open_page(browser, links["patient"], PHONE)
-        save(home, "home", "[data-section=attention][aria-busy=false]", "text=Allergy to penicillin")
+        save(home, "home", "[data-section=attention][aria-busy=false]", "text=Metformin 500 mg")
 
         chart = open_page(browser, links["read"], LAPTOP)
         chart.get_by_text("Knee pain").first.wait_for()

@@ -3,6 +3,7 @@
 import { html, nothing } from "lit";
 import { type Activity, activitiesOf, hasRunOut, isTracked, type Status } from "../../clinical/care-plans.ts";
 import { object, objects, text } from "../../clinical/elements.ts";
+import { isAccountLink } from "../chart/context.ts";
 import { loadNames, sourceName } from "../chart/source-names.ts";
 import { isoDay } from "../parts/columns.ts";
 import { recordedDay } from "../parts/language.js";
@@ -13,11 +14,6 @@ import { dueText, statusTag } from "./report.ts";
 import { t } from "./texts.ts";
 
 const OPEN_STATUSES: Status[] = ["due", "overdue", "missed", "unknown"];
-const LINK_PREFIX_BYTES = 100;
-
-/** A linked account's records are not in this chart (client/linking/document.py). */
-const isAccountLink = ({ isFhir, original }: SourceRecord): boolean =>
-  !isFhir && /consilium-(account|provider)-link/.test(new TextDecoder().decode(original?.subarray(0, LINK_PREFIX_BYTES)));
 
 /** Returns a time with the browser's offset, so that its text begins with the local day. */
 function localTime(time: Date): string {
@@ -58,11 +54,13 @@ class PlanCards extends Part {
     const isProposal = resource.intent === "proposal";
     if (isProposal && !activities.some(isOpen)) return nothing;
     const goals = objects(resource.contained).filter(({ resourceType }) => resourceType === "Goal").map((goal) => text(object(goal.description).text));
+    const list = (shown: Activity<SourceRecord>[]) => (shown.length ? html`<ul class="plan-activities">${shown.map((activity) => this.#activity(activity))}</ul>` : nothing);
     const content = isProposal ? html`<h2 dir="auto">${t("plans.home.reminder", { title })}</h2><p>${t("plans.home.ask", { institution })}</p>`
-      : html`<h2 dir="auto">${t("plans.home.title", { title })}</h2><p class="soft">${t("plans.home.from", { institution })}</p>
+      : html`<h2 dir="auto">${t("plans.home.title", { title })}</h2>
         ${hasRunOut(resource, today) ? html`<p>${t("plans.home.runOut", { institution })}</p>` : nothing}
-        ${goals.map((goal) => html`<p dir="auto">${t("plans.home.goal", { goal })}</p>`)}
-        <ul class="plan-activities">${activities.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a))).map((activity) => this.#activity(activity))}</ul>`;
+        ${list(activities.filter(isOpen))}
+        <details><summary>${t("plans.home.whole")}</summary><p class="soft">${t("plans.home.from", { institution })}</p>
+          ${goals.map((goal) => html`<p dir="auto">${t("plans.home.goal", { goal })}</p>`)}${list(activities.filter((activity) => !isOpen(activity)))}</details>`;
     // Others may see the screen, so a sensitive plan opens only on request.
     return html`<section class="plan-card">${plan.categories.length ? html`<details><summary>${t("plans.home.sensitive")}</summary>${content}</details>` : content}</section>`;
   }

@@ -10,5 +10,6 @@ export async function loadPrescriptions(session: Session, home: PersonStorage): 
   const names = await running(session);
   const lists = await Promise.all(hookLoaders("medications").filter(({ name }) => names.has(name))
     .map(async ({ load }) => (await load()).loadPrescriptions(session, home)));
-  return { records: lists.flatMap(({ records }) => records), unavailable: () => lists.map((list) => list.unavailable()) };
+  return { records: lists.flatMap(({ records }) => records), isIncomplete: lists.some((list) => list.isIncomplete),
+    unavailable: () => lists.map((list) => list.unavailable()) };
 }

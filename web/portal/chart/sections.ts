@@ -87,7 +87,7 @@ export function bannerItems(context: ChartContext, key: "flags" | "devices"): Ma
 
 /** Renders what currently applies. The three columns become one on a narrow screen. */
 export function summary(context: ChartContext, openTab: OpenTab): TemplateResult {
-  const { chart, audience, isStatic } = context;
+  const { chart, isStatic } = context;
   const linked = (tab: Tab, key: string, content: unknown) => card(context, key, content, openTab
     ? html`<button class="link" aria-label="${t("chart.all")}: ${label(context, key)}" @click=${() => openTab(tab)}>${t("chart.all")}</button>` : nothing);
   const list = (name: ListName) => linked(name, `${name}.current`, currentItems(context, name));
@@ -99,9 +99,7 @@ export function summary(context: ChartContext, openTab: OpenTab): TemplateResult
   const results = linked("results", "results.latest", latestResults(context, "results"));
   const vitals = ofCategory(context, "vitals").length ? linked("results", "vitals", latestResults(context, "vitals")) : nothing;
   const files = linked("documents", "documents", newest(context, "documents", documents(context)));
-  const columns = audience === "patient"
-    ? [[list("medications"), results, vitals, files], [list("allergies"), upcoming, list("problems"), flags, devices, list("immunizations"), family]]
-    : [[list("medications"), upcoming, files, list("immunizations")], [list("allergies"), list("problems"), flags, devices, family], [results, vitals]];
+  const columns = [[list("medications"), upcoming, files, list("immunizations")], [list("allergies"), list("problems"), flags, devices, family], [results, vitals]];
   return html`<div class="columns">${columns.map((cards) => html`<div>${cards}</div>`)}</div>`;
 }
 

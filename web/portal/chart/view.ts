@@ -37,7 +37,7 @@ export class ChartView extends DescribedChart {
   };
 
   declare tab: Tab;
-  /** Without tabs, the view shows only `tab`, and links to *My records* for the others. */
+  /** Without tabs, the view shows only `tab`. */
   declare hasTabs: boolean;
   /** The default is all tabs of the reader's audience. */
   declare tabs?: Tab[];
@@ -61,7 +61,7 @@ export class ChartView extends DescribedChart {
     const isSelected = this.hasTabs && !this.query.trim();
     return html`<div class="chart ${context.audience}">
       ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, this.additions.actions)}
-      ${isPatient && this.tab !== "summary" ? nothing : alertBar(context, identity)}${limitsBar(context)}
+      ${isPatient && !["summary", "problems"].includes(this.tab) ? nothing : alertBar(context, identity)}${limitsBar(context)}
       <cs-chart-status .source=${this.source}></cs-chart-status>${this.additions.notice}
       <div class="toolbar">${this.hasTabs ? this.#tabs(context) : nothing}
         <input type="search" autocomplete="off" dir="auto" aria-label=${label(context, "search")} placeholder=${label(context, "search")}
@@ -87,10 +87,6 @@ export class ChartView extends DescribedChart {
   };
 
   async #open(tab: Tab): Promise<void> {
-    if (!this.hasTabs) {
-      location.hash = OWN_PAGES[tab] ?? `#/records/${tab}`;
-      return;
-    }
     [this.tab, this.query] = [tab, ""];
     await this.updateComplete;
     this.querySelector<HTMLElement>(`#tab-${tab}`)?.focus();
@@ -100,7 +96,7 @@ export class ChartView extends DescribedChart {
     const { tab, additions } = this;
     if (this.query.trim()) return searchResults(context, this.query);
     if (tab === "timeline") return timeline(context, this.category, (category) => (this.category = category));
-    if (tab === "summary") return html`${additions.medicationNotice}${summary(context, (next) => this.#open(next))}`;
+    if (tab === "summary") return summary(context, (next) => this.#open(next));
     return html`${tab === "medications" ? additions.medicationNotice : nothing}${section(context, tab)}`;
   }
 

@@ -31,6 +31,10 @@ export function restrictionOf(page: Listed, roles: Role[]): string | null {
   return GUARDIAN_PAGES.has(page.name) ? "family.restricted.guardian" : null;
 }
 
+/** Returns whether the user can open a page for the selected person. */
+export const canOpen = ({ session, patient }: { session: Session; patient: string }, page?: Listed): boolean =>
+  page !== undefined && (patient === session.identity || !restrictionOf(page, rolesFor(session, patient)));
+
 /** Renders the explanation that replaces a page, with a button that switches back to the user's own account. */
 export function restrictionView(session: Session, patient: string, key: string): TemplateResult {
   const switchBack = (event: Event): unknown => event.target?.dispatchEvent(new CustomEvent("patient", { detail: session.identity, bubbles: true }));

@@ -79,6 +79,8 @@ export interface Card {
   title(): string;
   detail?(): unknown;
   tone?: Tone;
+  /** A task's icon. The default is that of its group. */
+  icon?: string;
 }
 
 /** A card that needs the patient's attention. */
@@ -91,6 +93,8 @@ export interface Task extends Card {
 
 export interface TaskList {
   tasks: Task[];
+  /** The next appointment, null if there is none, or "loading". *Home* shows `day` beside it, in `timeZone`. */
+  appointment?: (Card & { day: Date; timeZone?: string }) | null | "loading";
   /** True if an institution did not answer. */
   isIncomplete?: boolean;
 }
@@ -111,6 +115,8 @@ export interface VideoCall {
 
 export interface Prescriptions {
   records: PortalRecord[];
+  /** True if an open prescription may be missing from `records`. */
+  isIncomplete?: boolean;
   /** Renders the prescriptions whose content could not be loaded. */
   unavailable(): unknown;
 }
@@ -126,6 +132,8 @@ export interface Hooks {
     /** Loads a card for each secondary page that this patient uses. It runs when the first page of their group opens. */
     loadCards?(context: PatientContext): Promise<Card[]>;
   };
+  /** This hook is like `overview`, but loads before the chart, and its list has an `appointment`. */
+  appointment: Hooks["overview"];
   medications: {
     /** Loads the titled records that the application keeps outside the chart. The patient's lists include them. */
     loadPrescriptions(session: Session, storage: PersonStorage): Promise<Prescriptions>;

@@ -21,6 +21,7 @@ const PATHS: Record<string, string> = {
   emergency: mdi.mdiAlarmLightOutline,
   encounters: mdi.mdiHospitalBuilding,
   expand: mdi.mdiChevronDown,
+  "first-aid": mdi.mdiMedicalBag,
   following: mdi.mdiAccountSupervisorOutline,
   handover: mdi.mdiSwapHorizontal,
   home: mdi.mdiHomeOutline,

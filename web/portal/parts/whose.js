@@ -4,6 +4,8 @@
 import { html, nothing } from "lit";
 import { knownRelations, rolesFor } from "../family/relations.ts";
 import { t } from "../family/texts.ts";
+import { afterUrgentContent } from "../records/load-order.ts";
+import { icon } from "./icons.ts";
 import { short } from "./names.js";
 import { Part } from "./part.js";
 import { NAME_CHARS_MAX, choosePersonName, peopleChanges, personName } from "./people.ts";
@@ -25,7 +27,7 @@ function lookUpNames(session) {
   for (const relation of knownRelations(session)) {
     if (states.has(relation.patient) || !relation.compartments.length || personName(session, relation.patient)) continue;
     states.set(relation.patient, "running");
-    import("../family/chart-name.ts").then(({ learnNameFromChart }) => learnNameFromChart(session, relation)).catch(() => {}).finally(() => {
+    afterUrgentContent().then(() => import("../family/chart-name.ts")).then(({ learnNameFromChart }) => learnNameFromChart(session, relation)).catch(() => {}).finally(() => {
       states.set(relation.patient, "done");
       peopleChanges.dispatchEvent(new Event("change"));
     });
@@ -33,13 +35,15 @@ function lookUpNames(session) {
 }
 
 class Whose extends Part {
-  static properties = { session: { attribute: false }, patient: { attribute: false } };
+  static properties = { session: { attribute: false }, patient: { attribute: false }, isCompact: { attribute: false } };
 
   constructor() {
     super();
     /** @type {any} */
     this.session = null;
     this.patient = "";
+    /** If true, the heading already names the person, and the list looks like a link. */
+    this.isCompact = false;
   }
 
   connectedCallback() {
@@ -68,7 +72,7 @@ class Whose extends Part {
     const [role] = rolesFor(session, patient);
     const naming = html`<label>${t("whose.called")}<input maxlength=${NAME_CHARS_MAX} autocomplete="off" .value=${name}
       @change=${(event) => choosePersonName(session, patient, event.target.value.trim())}></label>`;
-    return html`<div class="whose ${isOther ? "other" : ""}"><label>${t("whose.label")}
+    return html`<div class="whose ${isOther ? "other" : ""} ${this.isCompact ? "compact" : ""}"><label>${this.isCompact ? html`${t("whose.switch")}${icon("expand")}` : t("whose.label")}
       <select @change=${(event) => this.dispatchEvent(new CustomEvent("patient", { detail: event.target.value, bubbles: true }))}>
         <option value=${session.identity} .selected=${!isOther}>${t("whose.own")}</option>
         ${others.map((id) => html`<option value=${id} .selected=${id === patient}>${personName(session, id) || !isLoading(session, id) ? calledHere(session, id) : t("shell.loading")}</option>`)}

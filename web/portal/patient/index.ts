@@ -11,16 +11,16 @@ export { arrange } from "./navigation.ts";
 const chartPages = () => import("../chart/patient-pages.ts");
 
 export const pages: Listed[] = [
-  { name: "home", element: "cs-home", load: chartPages },
+  { name: "home", element: "cs-home", load: () => import("./home-page.ts") },
   { name: "medicines", group: "medicines", element: "cs-medications", load: chartPages },
-  { name: "records", group: "records", element: "cs-records", load: chartPages, shortcuts: ["records/results"] },
+  { name: "records", group: "records", element: "cs-records", load: chartPages },
   { name: "vaccinations", group: "records", element: "cs-immunizations", load: chartPages },
   referralsPage,
-  { name: "uploads", group: "records", element: "cs-uploads", load: () => import("../uploads/page.ts"), isSecondary: true, shortcuts: ["uploads"] },
+  { name: "uploads", group: "records", element: "cs-uploads", load: () => import("../uploads/page.ts"), isSecondary: true },
   { name: "corrections", group: "records", element: "cs-corrections", load: () => import("../corrections/page.ts"), isSecondary: true },
   { name: "download", group: "records", element: "cs-download", load: () => import("../chart/download-page.ts") },
   { name: "sharing", group: "sharing", element: "cs-sharing", load: () => import("../pages/sharing.js") },
-  { name: "access", group: "sharing", element: "cs-access", load: () => import("../pages/access.js"), shortcuts: ["access"] },
+  { name: "access", group: "sharing", element: "cs-access", load: () => import("../pages/access.js") },
   { name: "family", group: "sharing", element: "cs-family", load: () => import("../family/page.ts") },
   { name: "links", group: "sharing", element: "cs-links", load: () => import("../pages/links.js"), isSecondary: true },
   { name: "notices", group: "sharing", element: "cs-notices", load: () => import("./notices-page.ts"), isSecondary: true },

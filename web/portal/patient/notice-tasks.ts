@@ -7,6 +7,7 @@ import { pastEvents } from "../../client/events.js";
 import type { Task, TaskContext, TaskList } from "../parts/hooks.ts";
 import { t } from "../parts/language.js";
 import { name, sentence } from "../parts/sentence.js";
+import { afterUrgentContent } from "../records/load-order.ts";
 import { deliveredRecords, isResult, noticeText, readsChart, recordTitles, seenMark, watchNotices } from "./notice-feed.ts";
 import { type Notice, positionOf } from "./notices.ts";
 
@@ -49,6 +50,9 @@ function recordTasks(context: TaskContext, notices: Notice[]): Task[] {
     page: "records",
     get href() {
       return results().length ? "#/records/results" : "#/records";
+    },
+    get icon() {
+      return results().length ? "results" : "records";
     },
     title: () => t(results().length ? "home.results" : "home.records"),
     detail() {
@@ -96,7 +100,7 @@ async function expiryTasks({ session, patient }: TaskContext): Promise<Task[]> {
     endsSoon(until, grantedMs) && !permits.some((other) => other.grantee === grantee && other.until > until));
   const readers = await Promise.all(endingPermits.map(({ grantee }) => session.state("identity", grantee)));
   return endingPermits.filter((_, index) => ["institution", "practitioner"].includes(readers[index]?.kind)).map(({ grantee, until }) => ({
-    page: "sharing", href: `#/sharing/allow/${grantee}/TREAT`, tone: "neutral", title: () => t("home.expiring"),
+    page: "sharing", href: `#/sharing/allow/${grantee}/TREAT`, tone: "warning", icon: "hours", title: () => t("home.expiring"),
     detail: () => sentence("home.expiring.detail", { who: name(session, grantee), date: new Date(Number(until) - 1) }),
   }));
 }
@@ -112,7 +116,7 @@ export async function loadTasks(context: TaskContext): Promise<TaskList> {
   });
   // A member that is slow to answer must not delay an urgent notice. Each task's own page explains a failure.
   for (const load of [referralTasks, mergeTasks, expiryTasks]) {
-    void load(context).catch(() => []).then((tasks) => {
+    void afterUrgentContent().then(() => load(context)).catch(() => []).then((tasks) => {
       memberTasks.push(...tasks);
       return tasks.length && context.update(list());
     });

@@ -1,17 +1,18 @@
-// `<cs-overview>` stays above a patient's pages for as long as one person is selected. It shows all tasks on *Home*, shows a
-// group's tasks and cards on the group's first page, and reports the menu's counts in the event "counts".
+// `<cs-overview>` stays above a patient's pages for as long as one person is selected. It shows all tasks and the next appointment
+// on *Home*, shows a group's tasks and cards on the group's first page, and reports the menu's counts in the event "counts".
 
 import { html, nothing, type PropertyDeclarations, type PropertyValues } from "lit";
 import type { Session } from "../../client/session.js";
 import type { Listed } from "../areas.js";
-import { loadRelations, rolesFor } from "../family/relations.ts";
-import { restrictionOf } from "../family/restrictions.ts";
+import { loadRelations } from "../family/relations.ts";
+import { canOpen } from "../family/restrictions.ts";
 import type { Home } from "../home.js";
 import { type Card, type Hooks, hookLoaders, type Task, type TaskList } from "../parts/hooks.ts";
 import { icon } from "../parts/icons.ts";
-import { listed, t } from "../parts/language.js";
+import { listed, locale, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { SourceController } from "../records/controller.ts";
+import { afterUrgentContent } from "../records/load-order.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import { cardList } from "./cards.ts";
 import { groupOf } from "./navigation.ts";
@@ -20,6 +21,7 @@ import * as noticeTasks from "./notice-tasks.ts";
 
 /** An application, or the portal itself, with what it last contributed. */
 interface Contributor {
+  hook?: "appointment" | "overview";
   pages: Listed[];
   load(): Promise<Hooks["overview"]>;
   running?: AbortController;
@@ -60,9 +62,10 @@ class Overview extends Part {
 
   override connectedCallback(): void {
     super.connectedCallback();
+    const contributorsOf = (hook: "appointment" | "overview") => hookLoaders(hook).map(({ name, load }) =>
+      ({ hook, pages: this.pages.filter(({ application }) => application === name), load }));
     this.#contributors = [
-      { pages: this.pages.filter(({ name }) => name === "notices"), load: async () => noticeTasks },
-      ...hookLoaders("overview").map(({ name, load }) => ({ pages: this.pages.filter(({ application }) => application === name), load })),
+      { pages: this.pages.filter(({ name }) => name === "notices"), load: async () => noticeTasks }, ...contributorsOf("appointment"), ...contributorsOf("overview"),
     ];
     addEventListener("tasks-changed", this.#refreshCurrent);
   }
@@ -92,8 +95,7 @@ class Overview extends Part {
   }
 
   #canOpen(name: string): boolean {
-    const page = this.pages.find((candidate) => candidate.name === name);
-    return page !== undefined && (this.patient === this.session.identity || !restrictionOf(page, rolesFor(this.session, this.patient)));
+    return canOpen(this, this.pages.find((page) => page.name === name));
   }
 
   /** Returns a contributor's hook, or an empty one if the reader may open none of its pages for this person. */
@@ -113,9 +115,11 @@ class Overview extends Part {
     contributor.isLoading = true;
     const { session, home, patient } = this;
     try {
+      if (contributor.hook === "overview") await afterUrgentContent();
+      signal.throwIfAborted();
       update((await (await this.#hookOf(contributor)).loadTasks?.({ session, home, patient, signal, update })) ?? { tasks: [] });
     } catch {
-      update({ tasks: contributor.list?.tasks ?? [], isIncomplete: true }); // The contributor's own page explains the error.
+      update({ tasks: [], ...contributor.list, isIncomplete: true }); // The contributor's own page explains the error.
     }
   }
 
@@ -136,7 +140,7 @@ class Overview extends Part {
   }
 
   override render(): unknown {
-    if (this.#isHome) return html`${this.#attention()}${this.#shortcuts()}`;
+    if (this.#isHome) return html`${this.#attention()}${this.#appointment()}${this.#shortcuts()}`;
     if (!this.#isFirstOfGroup) return nothing;
     const cards = [...this.#tasks, ...this.#contributors.flatMap((contributor) => contributor.cards ?? [])];
     return cardList(cards.filter((card) => this.#groupOf(card) === groupOf(this.page) && card.page !== this.page.name && this.#canOpen(card.page)));
@@ -148,16 +152,29 @@ class Overview extends Part {
     const isLoading = this.#contributors.some((contributor) => contributor.isLoading);
     const incomplete = this.#contributors.filter(({ list }) => list?.isIncomplete);
     const groups = new Set(incomplete.map(({ pages }) => t(`menu.${groupOf(pages[0])}`)));
-    const retry = () => {
-      for (const contributor of incomplete) void this.#loadTasks(contributor);
-      this.requestUpdate();
-    };
     return html`<section class="attention" data-section="attention" aria-busy=${isLoading}>
       <header><h2>${t("home.attention")}</h2><a href="#/notices">${t("notices.nav")}</a></header>
-      ${cardList(tasks, (task) => icon(task.tone === "bad" ? "warning" : this.#groupOf(task)))}
+      ${cardList(tasks, (task) => icon(task.tone === "bad" ? "warning" : task.icon ?? this.#groupOf(task)))}
       ${isLoading ? html`<p class="busy ${tasks.length ? "hidden" : ""}" role="status">${t("shell.loading")}</p>`
-        : groups.size ? html`<p class="soft">${t("home.incomplete", { groups: listed([...groups]) })} <button class="link" @click=${retry}>${t("home.retry")}</button></p>`
+        : groups.size ? html`<p class="soft">${t("home.incomplete", { groups: listed([...groups]) })} <button class="link" @click=${() => this.#retry()}>${t("home.retry")}</button></p>`
         : tasks.length ? nothing : html`<p class="soft">${t("home.nothing")}</p>`}</section>`;
+  }
+
+  #retry(): void {
+    if (readsChart(this) && walletSource(this).failure) void walletSource(this).refresh();
+    for (const contributor of this.#contributors) if (contributor.list?.isIncomplete) void this.#loadTasks(contributor);
+    this.requestUpdate();
+  }
+
+  #appointment(): unknown {
+    if (!this.#canOpen("visits")) return nothing;
+    const { list, isLoading } = this.#contributors.find(({ hook }) => hook === "appointment") ?? {};
+    const next = list?.appointment === "loading" ? null : list?.appointment;
+    const datePart = (options: Intl.DateTimeFormatOptions) => next?.day.toLocaleDateString(locale(), { ...options, timeZone: next.timeZone });
+    const date = () => html`<span class="date-tile">${datePart({ month: "short" })} <b>${datePart({ day: "numeric" })}</b></span>`;
+    const note = list?.isIncomplete && !isLoading ? "home.appointment.failed" : next ? "" : isLoading || list?.appointment ? "shell.loading" : "home.appointment.none";
+    return html`<section data-section="appointment"><h2>${t("home.appointment")}</h2>${cardList(next ? [next] : [], date)}
+      ${note ? html`<p class="soft ${note === "shell.loading" ? "busy" : ""}">${t(note)}</p>` : nothing}</section>`;
   }
 
   #shortcuts(): unknown {

@@ -8,6 +8,7 @@ import type { Session } from "../../client/session.js";
 import { onlyReads, rolesFor } from "../family/relations.ts";
 import { task } from "../parts/work.js";
 import type { WorkerReport } from "../workers/chart.ts";
+import { firstRecords, homePrescriptions } from "./load-order.ts";
 import { ChartSource, type RecordMetadata, type Reader, type SourceRecord, UPDATE_INTERVAL_MS, decodeHeader, decodeListing, decodeRecord, sleep } from "./source.ts";
 
 /** What lets a worker open the wallet. For a link, `forWorker.shared` maps the shared compartments to their categories. */
@@ -37,7 +38,10 @@ class WalletSource extends ChartSource {
   }
 
   protected async load(signal: AbortSignal): Promise<void> {
+    const endStage = this.loading ? firstRecords.begin() : () => {};
     await this.#started.catch(() => {}); // `watch` reports the error.
+    await homePrescriptions.ended();
+    signal.throwIfAborted();
     const known = this.records.map((record) => record.recordId);
     const request = { ...this.home.forWorker, patient: this.patient, known, height: this.#height };
     let index = new Map<string, RecordMetadata>();
@@ -54,11 +58,12 @@ class WalletSource extends ChartSource {
           ...report.large.map(({ record, header, size }) => decodeHeader(index.get(record)!, header, size)),
         ];
         if (opened.length > 0) this.records = [...this.records, ...opened];
+        endStage();
         if (report.failure) failure = new Refused(report.failure.code, report.failure.detail);
       }
       this.notify();
     };
-    await task("chart", request, { progress, signal, reuse: true }); // A new worker would compile libsodium for each update.
+    await task("chart", request, { progress, signal, reuse: true }).finally(endStage); // A new worker would compile libsodium for each update.
     this.failure = failure;
   }
 

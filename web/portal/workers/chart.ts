@@ -9,6 +9,7 @@ import { LARGE, fetchRecords, request, stream } from "../../client/reading.js";
 import { Refused } from "../../client/refused.js";
 import { UNAUTHORISED, pause } from "../../client/rpc.js";
 import type { Session } from "../../client/session.js";
+import { shareSockets } from "../../client/shared-socket.ts";
 import { join } from "../../msgpack.js";
 import { serve, sessionOf } from "../parts/work.js";
 import { NAMED_RECORDS_MAX } from "../records/limits.ts";
@@ -44,6 +45,7 @@ const PROGRESS_INTERVAL_MS = 500;
 const WAIT_ATTEMPTS = 40;
 const WAIT_PAUSE_MS = 250;
 
+shareSockets();
 serve(async ({ patient, shared, known, height, ...wallet }, report: (report: WorkerReport) => void) => {
   const session = await sessionOf(wallet);
   await waitForHeight(session, patient, height);

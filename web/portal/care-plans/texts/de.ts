@@ -56,6 +56,7 @@ export default {
   "plans.screening.start": "Erinnerungen einschalten",
   "plans.screening.stop": "Erinnerungen ausschalten",
   "plans.home.title": "Behandlungsplan: {title}",
+  "plans.home.whole": "Ziele und weitere Maßnahmen",
   "plans.home.from": "{institution} hat diesen Plan erstellt.",
   "plans.home.runOut": "Dieser Plan hat keine weiteren Termine. Fragen Sie bei {institution} nach, wie Ihre Behandlung weitergeht.",
   "plans.home.goal": "Ziel: {goal}",

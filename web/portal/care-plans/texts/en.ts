@@ -56,6 +56,7 @@ export default {
   "plans.screening.start": "Turn on reminders",
   "plans.screening.stop": "Turn off reminders",
   "plans.home.title": "Care plan: {title}",
+  "plans.home.whole": "Goals and other activities",
   "plans.home.from": "{institution} made this plan.",
   "plans.home.runOut": "This plan has no further dates. Ask {institution} how your care continues.",
   "plans.home.goal": "Goal: {goal}",

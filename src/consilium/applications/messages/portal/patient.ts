@@ -7,6 +7,6 @@ import en from "./texts/en.ts";
 export const texts = { en, de };
 
 export const pages: Listed[] = [
-  { name: "messages", group: "messages", element: "cs-messages", load: () => import("./patient/messages-page.ts"), shortcuts: ["messages/new", "messages/refill"] },
+  { name: "messages", group: "messages", element: "cs-messages", load: () => import("./patient/messages-page.ts"), shortcuts: ["messages/refill"] },
   { name: "tips", group: "messages", element: "cs-tips", load: () => import("./patient/tips-page.ts") },
 ];

@@ -108,14 +108,14 @@ function stateOf(found: Found): NonNullable<PortalRecord["prescription"]>["state
   return state === "issued" || state === "claimed" ? "expired" : "dispensed";
 }
 
-export function recordOf(session: Session, { code, medicine, found, order }: Medicine): PortalRecord | null {
+export function recordOf(session: Session, { code, medicine, found, order, isOrdinary }: Medicine): PortalRecord | null {
   const request = found?.text ? requestOf(found) : undefined;
   if (!found || !request) return null;
   const resource = { ...request, identifier: [request.identifier ?? [], chartIdentifier(code)].flat() };
   const whom = resource.subject?.display;
   return {
     resource, recordId: `prescription-${addressOf(code)}`, source: found.text.clinic, recordedMs: found.text.signedMs, confirmed: true,
-    categories: [], mediaType: "application/fhir+json", isFhir: true, prescription: { state: stateOf(found) },
+    categories: [], mediaType: "application/fhir+json", isFhir: true, prescription: { state: stateOf(found) }, isOrdinary,
     link: {
       href: `#/medicines/${addressOf(code)}`,
       label: () => t("medicines.open", { medicine }),
@@ -137,7 +137,7 @@ export async function loadPrescriptions(session: Session, home: PersonStorage): 
     ({ found, isSilent, refusal }) => (isSilent || refusal || (found && isOpen(found)) ? "open" : "over"));
   const rows = (some: Medicine[]) => html`<ul class="rows medicines">${some.map((one) => unavailableRow(session, one))}</ul>`;
   return {
-    records: records.filter((record) => record !== null),
+    records: records.filter((record) => record !== null), isIncomplete: unreached.length > 0 || open.length > 0,
     unavailable: () => html`${unreachedNotices(session, unreached)}
       ${open.length ? html`<p>${t("medicines.unlisted")}</p>${rows(open)}` : nothing}
       ${over.length ? html`<details><summary>${t("medicines.past", { count: over.length })}</summary>${rows(over)}</details>` : nothing}`,

@@ -190,7 +190,8 @@ async def _fetched(
     await expect(current).to_have_text(merged)
     await patient.look("medicines")
     await patient.turn_to("home")
-    await expect(current).to_have_text([*merged, "Latex"])  # The home page also lists the allergies.
+    await expect(mine.locator("[data-section=medicines] .name-of")).to_have_text(merged)
+    await mine.locator("cs-home").get_by_role("link", name="Medicines").click()
     await mine.get_by_role("link", name="Ramipril").click()
     await mine.get_by_role("button", name="Order it from a pharmacy").click()
     await mine.get_by_label("Which pharmacy?").select_option(cluster.session(LINDEN).identity.hex())

@@ -1,7 +1,7 @@
 // What the patient's own chart already says, so that they do not have to type it.
 
 import { object, objects, text } from "consilium-web/clinical/elements.ts";
-import { walletSource } from "consilium-web/portal/records/index.ts";
+import { walletSource } from "consilium-web/portal/records/wallet-source.ts";
 import type { SourceRecord } from "consilium-web/portal/records/source.ts";
 
 type PatientPage = Parameters<typeof walletSource>[0];

@@ -5,6 +5,7 @@ import { Refused } from "consilium-web/client/refused.js";
 import type { Card, PatientContext, TaskContext, TaskList } from "consilium-web/portal/parts/hooks.ts";
 import { locale, t } from "consilium-web/portal/parts/language.js";
 import { name } from "consilium-web/portal/parts/sentence.js";
+import { formatInZone, knownZone } from "consilium-web/portal/parts/time-zone.ts";
 import { type Choice, type OwnAppointment, ownAppointments } from "./choice.ts";
 import { addFromClinic, kept } from "./keeping.js";
 import { addressOf, readSlip, type Slip } from "./keys.js";
@@ -139,15 +140,17 @@ export function visitCard({ session }: PatientContext, { clinic, fromMs, slip, c
       needsContact ? html`<br>${t("visits.cancel.byClinic")} ${name(session, clinic)}` : ""}` };
 }
 
-/** The hook `overview`: the next appointment. */
+/** The hook `appointment`. */
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const visits = new OwnVisits(context);
-  const taskList = (): TaskList => {
+  const taskList = (otherwise: "loading" | null): TaskList => {
     const next = visits.all.find(({ fromMs, status }) => Number.isFinite(fromMs) && fromMs > Date.now() - LATE_MS && ["", "booked", "arrived"].includes(status));
-    const card = next && visitCard(context, next);
-    return { tasks: card ? [{ ...card, title: () => t("visits.next", { when: String(card.title()) }) }] : [], isIncomplete: visits.isIncomplete };
+    if (!next) return { tasks: [], appointment: otherwise, isIncomplete: visits.isIncomplete };
+    const [card, timeZone] = [visitCard(context, next), next.day ? "UTC" : knownZone(next.choice?.time_zone ?? next.timeZone)];
+    const title = next.day ? card.title : () => formatInZone(next.fromMs, { weekday: "long", hour: "numeric", minute: "2-digit" }, timeZone);
+    return { tasks: [], appointment: { ...card, title, day: new Date(next.fromMs), timeZone }, isIncomplete: visits.isIncomplete };
   };
-  await visits.load();
-  visits.loadFromChart().catch(() => (visits.isIncomplete = true)).then(() => context.update(taskList()));
-  return taskList();
+  await visits.load().catch(() => (visits.isIncomplete = true)); // The appointments on this device are still shown.
+  visits.loadFromChart().catch(() => (visits.isIncomplete = true)).then(() => context.update(taskList(null)));
+  return taskList("loading");
 }

@@ -83,6 +83,5 @@ export default {
   "refused.messages.rate_limited": "Sie haben die Höchstzahl an Nachrichten erreicht, deshalb wurde diese nicht gesendet. Versuchen Sie es später, oder rufen Sie an, wenn es dringend ist.",
   "refused.messages.unknown_team": "Dieses Team nimmt keine neuen Anfragen mehr an. Wählen Sie ein anderes Team.",
   "refused.messages.unknown_thread": "Diese Unterhaltung gibt es nicht, oder Sie dürfen sie nicht lesen.",
-  "shortcut.messages/new": "Nachricht schreiben",
   "shortcut.messages/refill": "Folgerezept anfragen",
 };

@@ -83,6 +83,5 @@ export default {
   "refused.messages.rate_limited": "You have reached the limit for messages, so this one was not sent. Try again later, or phone if it is urgent.",
   "refused.messages.unknown_team": "This team no longer takes new conversations. Choose another team.",
   "refused.messages.unknown_thread": "This conversation does not exist, or you cannot read it.",
-  "shortcut.messages/new": "Message a care team",
   "shortcut.messages/refill": "Request a refill",
 };

@@ -63,7 +63,6 @@ export default {
   "visits.noShow": "Die Praxis hat vermerkt, dass Sie nicht gekommen sind.",
   "visits.arrive": "Ich bin angekommen",
   "visits.arrive.means": "Sie bestätigen, dass Sie in der Praxis sind, und stimmen ihrer Einwilligungserklärung zu.",
-  "visits.next": "Nächster Termin: {when}",
   "visits.upcoming": "Anstehende Termine",
 
   "visit.title": "Ihr Termin",

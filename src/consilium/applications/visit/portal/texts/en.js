@@ -63,7 +63,6 @@ export default {
   "visits.noShow": "The clinic recorded that you did not come.",
   "visits.arrive": "I have arrived",
   "visits.arrive.means": "You confirm that you are at the clinic, and you agree to its consent form.",
-  "visits.next": "Next appointment: {when}",
   "visits.upcoming": "Upcoming",
 
   "visit.title": "Your appointment",

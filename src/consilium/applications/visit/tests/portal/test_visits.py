@@ -293,9 +293,9 @@ async def book_and_move_from_the_chart(doctor: Visitor, ada: Visitor, cluster: A
         await expect(in_person).to_have_count(count)
     await expect(in_person.first).to_contain_text("Cancelled")
     await expect(in_person.last).not_to_contain_text("Cancelled")
-    moved_time = await in_person.last.get_by_role("link").inner_text()
+    moved_address = await in_person.last.get_by_role("link").get_attribute("href")
     await ada.turn_to("home")
-    await ada.page.get_by_role("link", name=f"Next appointment: {moved_time}").wait_for()
+    await ada.page.locator(f"[data-section=appointment] a[href='{moved_address}']").wait_for()
 
 
 async def check_in_a_walk_in(doctor: Visitor) -> None:
