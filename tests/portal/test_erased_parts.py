@@ -6,6 +6,7 @@ import pytest
 from playwright.async_api import expect
 
 from consilium import sdk
+from consilium.client import follow_ups
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.records import Payload, enrol, import_records
@@ -68,9 +69,31 @@ async def test_a_patient_erases_a_result_with_its_message_and_what_an_old_client
     assert [line.record for line in lines if line.visible] == [urate.record]
 
 
+async def test_a_patient_looks_at_a_suspected_part_and_erases_it(one_node, visitor):
+    page, ada, hospital = visitor.page, one_node.patient, one_node.session(0)
+    file = record(
+        "Binary", "scan", b'{"resourceType": "Binary", "contentType": "text/plain", "data": "U0NBTg=="}'
+    )
+    letter = record("DocumentReference", "letter", b'{"resourceType": "DocumentReference"}')
+    await import_records(hospital, ada.identity, [file, letter], vaults=one_node.clients)
+    verdict, _ = await sdk.erasure.request(ada, "objected", record_ids=[letter.record])
+    follow_up_id = follow_ups.follow_up_id(verdict.erasure, hospital.identity, 1)
+    body = RequestErasure(follow_up_id, ada.identity, [file.record], None, None, follow_ups.SUSPECTED)
+    await hospital.submit([operation("erasure.request", body)], certified=True)
+
+    await visitor.log_in(one_node, ada.wallet, "erase")
+    await page.get_by_role("link", name="File or message 1").click()
+    await page.get_by_role("button", name="Erase this entry").wait_for()
+    await page.get_by_role("button", name="Erase what remains").click()
+    await page.get_by_label("I understand").check()
+    await page.get_by_role("button", name="Erase it for ever").click()
+    await expect(page.get_by_text("Erased: no one can open it any more")).to_have_count(2)
+    assert not [line for line in await records_of(ada.rpc, ada.identity) if line.visible]
+
+
 async def test_a_patient_is_warned_of_her_emergency_summary_and_withdraws_it(one_node, visitor):
     page, ada, hospital = visitor.page, one_node.patient, one_node.session(0)
-    ferritin, *_ = payloads = message_with("Ferritin")
+    ferritin, urate, _ = payloads = message_with("Ferritin", "Urate")
     await import_records(hospital, ada.identity, payloads, vaults=one_node.clients)
     holders = [Wallet.create(name, "practitioner") for name in ("dora", "sam")]
     for holder in holders:
@@ -81,9 +104,17 @@ async def test_a_patient_is_warned_of_her_emergency_summary_and_withdraws_it(one
     await visitor.log_in(one_node, ada.wallet, f"erase/{ferritin.record.hex()}")
     await page.get_by_role("button", name="Erase this entry").click()
     await expect(page.get_by_role("dialog")).to_contain_text("An emergency summary stays as it is")
+    await expect(page.get_by_role("dialog")).to_contain_text("the entry can return")
+    await page.get_by_label("I understand").check()
+    await page.get_by_role("button", name="Erase it for ever").click()
+    await page.get_by_text("An emergency summary from before this erasure").wait_for()
+
+    await page.evaluate(f"location.hash = '#/erase/{urate.record.hex()}'")
+    await page.get_by_role("button", name="Erase this entry").click()
     await page.get_by_label("Also withdraw the emergency summary").check()
     await page.get_by_label("I understand").check()
     await page.get_by_role("button", name="Erase it for ever").click()
-    await page.get_by_text("Erased: no one can open it any more").wait_for()
+    await expect(page.get_by_text("Erased: no one can open it any more")).to_have_count(2)
+    await expect(page.get_by_text("An emergency summary from before this erasure")).to_have_count(0)
     await one_node.wait_level()
     assert await sdk.erasure.summary_holders(ada, ada.identity) == []

@@ -5,16 +5,21 @@ Usage: `python -m tests.simulation.categories [NAME ...]`. It prints each scenar
 
 import base64
 import itertools
+import json
 import sys
+from unittest.mock import patch
 
+import pydicom
 import pytest
 
 from consilium import sdk
 from consilium.applications.messages import client as messages
 from consilium.applications.messages.tests import simulation as conversations
+from consilium.cli.records.study_files import write_study
 from consilium.client.content_ids import is_content
 from consilium.client.operations.charts import own_records
 from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.records import general_compartment
 from consilium.database import open_database
 from consilium.gateway.cds import feedback
@@ -364,6 +369,67 @@ async def a_moved_studys_files_are_held_until_corrected_ones_arrive(region):
     assert (region.id(wrong).encode() in files, region.id(right).encode() in files) == (False, True)
 
 
+async def no_copy_of_a_moved_study_names_the_wrong_patient(region):
+    world = region.world
+    for mover in ("staff", "sdk", "release 0.5.0"):
+        wrong, right = await region.patient(), await region.patient()
+        await region.store_study(wrong, OtherPatientNames="Wrongly^Filed")
+        (study,) = await region.search("North", wrong, "ImagingStudy")
+        if mover == "sdk":
+            await sdk.moving.move(region.north.session, bytes.fromhex(study["id"]), to=world.identity(right))
+        elif mover == "staff":
+            await region.move(study["id"], wrong, right)
+        else:
+            with patch.object(ImageRenamer, "prepare"):
+                await region.move(study["id"], wrong, right)
+            assert b"Wrongly" in await region.readable(right)
+            with region.database() as database, database.write() as transaction:
+                tables._add_dependencies(None, transaction)
+            await region.restart("North")
+        await region.come_to_rest()
+        assert b"Wrongly" not in await region.readable(right), mover
+        slices = sdk.charts.read_patient(
+            world.session(right), (), "PATRQT", world.identity(right), with_files=True
+        )
+        payloads = {record.record: bytes(record.payload) async for part in slices for record in part.opened}
+        (moved_study,) = (
+            json.loads(payload)
+            for payload in payloads.values()
+            if b'"ImagingStudy"' in payload and b"dicom-batch" in payload
+        )
+        write_study(moved_study, payloads.__getitem__, folder := region.north.folder / right)
+        (dataset,) = map(pydicom.dcmread, folder.glob("*/*.dcm"))
+        assert (dataset.PatientID, dataset.PatientName, len(dataset.PixelData)) == (
+            region.id(right),
+            "",
+            512,
+        ), mover
+        assert not [payload for payload in payloads.values() if b"Wrongly" in payload], mover
+
+
+async def the_gateway_notices_what_the_sdk_wrote_without_a_node(region):
+    for is_order_first in (False, True):
+        patient = await region.patient()
+        if is_order_first:
+            await region.put_order(patient)
+            resource = {"resourceType": "Observation", "status": "final", "code": {"text": "Immunoblot"}}
+            resource |= {"valueString": "Reactive", "basedOn": [{"reference": f"ServiceRequest/{patient}"}]}
+        else:
+            await region.put_result(patient)
+            assert b"Reactive" in await region.readable(patient)
+            resource = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
+        person = {"resourceType": "Patient", "id": region.id(patient)}
+        resource = {"id": "written", "subject": {"reference": f"Patient/{region.id(patient)}"}} | resource
+        entries = [
+            {"fullUrl": f"{inputs.SOURCE_SERVER}/{part['resourceType']}/{part['id']}", "resource": part}
+            for part in (person, resource)
+        ]
+        bundle = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+        await sdk.fhir.import_bundle(region.north.session, region.world.wallets[patient], bundle)
+        await region.wait(8)
+        assert b"Reactive" not in await region.readable(patient), is_order_first
+
+
 async def hiding_a_filed_conversation_restricts_its_copy(region):
     world, patient = region.world, await region.patient()
     await conversations.Open().prepare(world)
@@ -426,6 +492,8 @@ SCENARIOS = (
     others_see_only_that_a_moved_record_was_removed,
     a_moved_report_takes_its_result_along,
     a_moved_studys_files_are_held_until_corrected_ones_arrive,
+    no_copy_of_a_moved_study_names_the_wrong_patient,
+    the_gateway_notices_what_the_sdk_wrote_without_a_node,
     hiding_a_filed_conversation_restricts_its_copy,
     a_colleague_reads_an_override_only_with_a_consent_for_its_source,
 )

@@ -23,8 +23,7 @@ STAY_DAYS_AGO = (6, 2)
 class Fact:
     """One thing that a patient can choose. `current` is the marker in its record's newest version.
 
-    `markers` also has those of its earlier versions and parts. `shares_original` says that its message or document
-    contains another fact.
+    `markers` also has those of its earlier versions and parts.
     """
 
     label: str
@@ -32,7 +31,6 @@ class Fact:
     current: str
     markers: set = field(default_factory=set)
     is_in_stay: bool = False
-    shares_original: bool = False
 
 
 class MarkedChart:
@@ -56,11 +54,11 @@ class MarkedChart:
         ):
             await send()
 
-    def _fact(self, label, resource_type, count, is_in_stay=None, **options):
+    def _fact(self, label, resource_type, count, is_in_stay=None):
         """Add a fact, and return its markers with the current one last."""
         markers = [new_marker(self.rng) for _ in range(count)]
         is_in_stay = self.rng.random() < 0.5 if is_in_stay is None else is_in_stay
-        self.facts.append(Fact(label, resource_type, markers[-1], set(markers), is_in_stay, **options))
+        self.facts.append(Fact(label, resource_type, markers[-1], set(markers), is_in_stay))
         return markers
 
     def _time(self):
@@ -148,9 +146,9 @@ class MarkedChart:
         await self._send_message(1, title, "C", corrected, unchanged)
 
     def _siblings(self, label, count):
-        first = self._fact(f"{label} 1", "Observation", count, shares_original=True)
+        first = self._fact(f"{label} 1", "Observation", count)
         is_in_stay = self.facts[-1].is_in_stay
-        return first, self._fact(f"{label} 2", "Observation", 1, is_in_stay, shares_original=True)[0]
+        return first, self._fact(f"{label} 2", "Observation", 1, is_in_stay)[0]
 
     async def _two_results(self):
         (first, corrected), other = self._siblings("HL7 result", 2)

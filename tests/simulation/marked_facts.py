@@ -145,8 +145,9 @@ class Trial:
         await self.relabel(relabelled_facts)
         await self.check("relabelling", ["East", "South"], facts)
         await self.apply(await sdk.withholding.plan_sharing(self.session, record_ids))
-        # An inbox does not announce a version that arrived while its record was withheld.
-        self.baseline["South"]["inbox"] -= self.markers(set(facts) & set(relabelled_facts))
+        # The inbox announces such a result anew, so it no longer compares it with the value before a correction.
+        for fact in set(facts) & set(relabelled_facts):
+            self.baseline["South"]["inbox"] -= fact.markers - {fact.current}
         await self.check("sharing again", ["South", "East"])
 
     async def withhold_and_share_stay(self, stay):
@@ -247,8 +248,7 @@ class Trial:
         groups = [facts[(self.seed + offset) % 4 :: 4] for offset in range(4)]
         await self.withhold_and_share_stay(stay)
         await self.withhold_relabel_and_share(groups[0] + groups[2], groups[0] + groups[1])
-        # A misfiled message is misfiled as a whole.
-        await self.move([fact for fact in groups[2] if not fact.shares_original])
+        await self.move(groups[2])
         await self.erase(groups[1])
         await self.erase_with_an_old_client(groups[3])
 

@@ -6,6 +6,7 @@ Usage: `python -m tests.simulation.record_parts [SCENARIO ...]`. It prints each 
 import base64
 import json
 import sys
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 from unittest.mock import patch
@@ -17,10 +18,13 @@ from consilium.client.operations.consent import representation
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import records
 from consilium.client.session import new_id
+from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import save
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.registry import operation
+from consilium.gateway.moves.related_records import RelatedRecords
+from consilium.ingest.readers.original import original_document
 from consilium.node.custody.completion.service import ErasureCompletion
 from consilium.storage import schema
 from consilium.testkit.simulation.actions import inputs
@@ -39,26 +43,28 @@ class Region(linked_accounts.Region):
         )
         return name
 
-    async def send_results(self, patient, *values):
+    async def send_results(self, patient, *values, status="F"):
         """Send one HL7 v2 message, and return the id of its first result."""
         await self.world.once(inputs.register_number, "North", patient)
         inputs.next_second(self.world)
         tests = zip(("2276-4^Ferritin^LN", "3084-1^Urate^LN"), values, strict=True)
         segments = [
-            f"OBR|1||F1|24323-8^Panel^LN|||20260101120000+0000{'|' * 18}F",
+            f"OBR|1||F1|24323-8^Panel^LN|||20260101120000+0000{'|' * 18}{status}",
             *(
-                f"OBX|{number}|NM|{test}||{value}|mg/L||N|||F"
+                f"OBX|{number}|NM|{test}||{value}|mg/L||N|||{status}"
                 for number, (test, value) in enumerate(tests, 1)
             ),
         ]
         person = replace(self.world.person(patient), institution="North")
-        message = inputs.hl7_message(self.world, person, "ORU^R01^ORU_R01", patient, segments)
+        message = inputs.hl7_message(self.world, person, "ORU^R01^ORU_R01", patient + status, segments)
         await inputs.send_message(self.world.institution("North"), message)
         await self.wait()
         chart = await sdk.charts.read_chart(
             self.world.session(patient), (), "PATRQT", self.world.identity(patient)
         )
-        return next(record.record for record in chart if f'"value":{values[0]}' in compact(record.payload))
+        return next(
+            (record.record for record in chart if f'"value":{values[0]}' in compact(record.payload)), None
+        )
 
     async def store(self, patient, *payloads, author="North"):
         session = self.world.institution(author).session
@@ -83,8 +89,8 @@ class Region(linked_accounts.Region):
         )
         return (await self.store(patient, study))[0], images.record
 
-    async def erase_like_an_old_client(self, patient, record_id):
-        body = RequestErasure(new_id(), self.world.identity(patient), [record_id], None, None, "objected")
+    async def erase_like_an_old_client(self, patient, record_id, basis="objected"):
+        body = RequestErasure(new_id(), self.world.identity(patient), [record_id], None, None, basis)
         await self.world.session(patient).submit([operation("erasure.request", body)], certified=True)
         await self.wait()
         return body.erasure
@@ -119,6 +125,19 @@ class Region(linked_accounts.Region):
         )
         files = (piece.partition('"')[0] for text in texts for piece in text.split('"data":"')[1:])
         return " ".join([*texts, *(base64.b64decode(data).decode("latin-1") for data in files)])
+
+    async def erasure_command(self, patient, *words):
+        """Run `consilium erasure request` with a patient's wallet."""
+        north = self.world.institution("North")
+        wallet_file, passphrase_file = (
+            north.folder / f"{patient}.wallet",
+            north.folder / f"{patient}.passphrase",
+        )
+        passphrase_file.write_text(passphrase := "a simulated patient's passphrase")
+        passphrase_file.chmod(0o600)
+        save(self.world.wallets[patient], wallet_file, passphrase)
+        options = "--wallet", str(wallet_file), "--passphrase-file", str(passphrase_file)
+        return await north.command("erasure", "request", "--basis", "objected", "--yes", *words, *options)
 
     async def restart_node(self, institution):
         await institution.stop()
@@ -199,14 +218,113 @@ async def a_contest_keeps_the_rest(region):
 
 
 async def the_erasure_of_an_account_names_the_contact_details_that_stay(region):
-    ivy, north = await region.patient("Ivy"), region.world.institution("North")
-    wallet_file, passphrase_file = north.folder / "ivy.wallet", north.folder / "ivy.passphrase"
-    passphrase_file.write_text(passphrase := "a simulated patient's passphrase")
-    passphrase_file.chmod(0o600)
-    save(region.world.wallets[ivy], wallet_file, passphrase)
-    options = "--wallet", str(wallet_file), "--passphrase-file", str(passphrase_file)
-    result = await north.command("erasure", "request", "--basis", "objected", "--yes", *options)
+    result = await region.erasure_command(await region.patient("Ivy"))
     assert "at a clinic without a validator" in result["unlinked"]["visit"]
+
+
+async def an_old_clients_erasure_of_an_error_takes_its_parts(region):
+    joy = await region.patient("Joy")
+    result_id, (letter_id, file_id) = (
+        await region.send_results(joy, 481.75, 7.25),
+        await region.scanned_letter(joy),
+    )
+    await region.erase_like_an_old_client(joy, result_id, "recorded-in-error")
+    erasure_id = await region.erase_like_an_old_client(joy, letter_id, "recorded-in-error")
+    assert await region.status(erasure_id) == (False, {file_id})
+    text = await region.south_reads(joy)
+    assert ("SCAN" in text, "481.75" in text, '"value":7.25' in text) == (False, False, True)
+
+
+async def the_status_names_what_an_earlier_release_may_have_left(region):
+    kim, north = await region.patient("Kim"), region.world.institution("North")
+    await region.send_results(kim, 481.75, 7.25)
+    (letter_id, file_id), _ = await region.scanned_letter(kim), await region.scanned_letter(kim)
+    result = resource("Observation")
+    result = replace(result, header=HeaderFields("Observation", "resent", "application/fhir+json"))
+    await region.store(kim, result)
+    message = original_document(b"MSH|RESENT", "text/plain", "", None, ["Observation/resent"])
+    (message_id,) = await region.store(kim, replace(resource("DocumentReference"), raw=message.raw))
+    with patch.object(ErasureCompletion, "note"):
+        await region.erase_like_an_old_client(kim, result.record)
+        erasure_id = await region.erase_like_an_old_client(kim, letter_id, "recorded-in-error")
+    with patch.object(schema, "ERASURES_SCANNED", b"!"):
+        await region.restart_node(north)
+    assert await region.status(erasure_id) == (True, {file_id, message_id})
+    status = await north.command("erasure", "status", erasure_id.hex())
+    assert (status["complete"], len(status["suspected"])) == (False, 1)
+    living_ids = await region.living_ids(kim)
+    await sdk.erasure.request(region.world.session(kim), "objected", record_ids=[letter_id])
+    assert await region.status(erasure_id) == (True, set())
+    assert await region.living_ids(kim) == living_ids - {file_id, message_id}
+
+
+async def an_erasure_warns_of_a_summary_and_of_an_allergy_that_may_return(region):
+    world, lea, north = region.world, await region.patient("Lea"), region.world.institution("North")
+    await world.once(inputs.register_number, "North", lea)
+
+    async def admit(number, allergen="7980^Penicillin G^RXNORM"):
+        """Send an admission, and return the chart's allergies."""
+        inputs.next_second(world)
+        segments = [f"PV1|1|I{'|' * 17}V{number}", f"AL1|1|DA|{allergen}|SV|Anaphylaxis"]
+        person = replace(world.person(lea), institution="North")
+        await inputs.send_message(north, inputs.hl7_message(world, person, "ADT^A01", f"A{number}", segments))
+        await region.wait()
+        chart = await sdk.charts.read_chart(world.session(lea), (), "PATRQT", world.identity(lea))
+        return [
+            record.record for record in chart if record.header.fields.resource_type == "AllergyIntolerance"
+        ]
+
+    (allergy_id,) = await admit(1)
+    openers = [Wallet.create(name, "practitioner") for name in ("dora", "sam")]
+    for opener in openers:
+        await records.enrol(north.session, "practitioner", opener)
+    await sdk.summaries.make_key(north.session, [opener.identity for opener in openers])
+    await sdk.summaries.place(world.session(lea), north.identity, b"{}", north.session.rpc)
+    await region.wait()
+    plan = await sdk.erasure.plan_erasure(world.session(lea), [allergy_id])
+    assert (plan.may_return, plan.summary_holders) == ([allergy_id], (north.identity,))
+    result = await region.erasure_command(lea, "--record", allergy_id.hex())
+    assert (result["may_return"], result["summaries"]) == ([allergy_id.hex()], [north.identity.hex()])
+    await region.wait()
+    assert (await north.command("erasure", "status", result["erasure"]))["summaries"] == [
+        north.identity.hex()
+    ]
+    await sdk.summaries.place(world.session(lea), north.identity, b"{}", north.session.rpc)
+    assert not await admit(2), "a repetition is the erased record"
+    assert len(await admit(3, "^Penicillin")) == 1, "a new statement is recorded"
+    assert "summaries" not in await north.command("erasure", "status", result["erasure"])
+
+
+async def a_moved_result_takes_its_message_out_of_the_wrong_chart(region):
+    world = region.world
+    for mover, *names in (
+        ("staff", "Nia", "Ola"),
+        ("staff who cannot read the message", "Pia", "Rut"),
+        ("sdk", "Sol", "Tea"),
+    ):
+        wrong, right = [await region.patient(name) for name in names]
+        await world.once(inputs.register_number, "North", right)
+        result_id = await region.send_results(wrong, 481.75, 7.25)
+        assert "|481.75|" in await region.south_reads(wrong)
+        if mover == "sdk":
+            await sdk.moving.move(world.institution("North").session, result_id, to=world.identity(right))
+        else:
+            move = {"records": [result_id.hex()], "to": region.id(right), "reason": "Wrong chart"}
+            with (
+                nullcontext() if mover == "staff" else patch.object(RelatedRecords, "among", return_value=[])
+            ):
+                reply = await region.doctor("North").post(f"/staff/moves/{region.id(wrong)}", move)
+            assert len(reply.accepted().json["withdrawn"]) == 1, mover
+        await region.wait()
+        await region.wait()
+        if mover == "staff":  # The laboratory corrects the result that has stayed.
+            await region.send_results(wrong, 481.75, 7.255, status="C")
+        for patient in (wrong, right):
+            text = await region.south_reads(patient)
+            assert ("481.75" in text, "7.25" in text) == (patient == right, patient == wrong), (
+                mover,
+                patient,
+            )
 
 
 async def waiting_erasures_end_without_a_second_request(region):
@@ -217,7 +335,10 @@ async def waiting_erasures_end_without_a_second_request(region):
     # An earlier release applied Dora's erasures, so the node has to find them in the ledger's state.
     result_id, (study_id, images_id) = await region.send_results(dora, 481.75, 7.25), await region.study(dora)
     _, other_images_id = await region.study(dora)
+    mia = await region.patient("Mia")
+    mias_letter_id, suspected_id = await region.scanned_letter(mia)
     with patch.object(ErasureCompletion, "note"):
+        mias_erasure_id = await region.erase_like_an_old_client(mia, mias_letter_id)
         earlier_ids = [
             await region.erase_like_an_old_client(dora, record_id) for record_id in (result_id, study_id)
         ]
@@ -267,6 +388,10 @@ async def waiting_erasures_end_without_a_second_request(region):
     assert "481.75" not in await region.south_reads(hal)
 
     assert await region.living_ids(dora) & {images_id, message_id, other_images_id} == {other_images_id}
+    assert await region.status(mias_erasure_id) == (True, {suspected_id}), (
+        "only she may erase a suspected part"
+    )
+    assert "SCAN" in await region.south_reads(mia)
     assert await region.status(erasure_ids[eva]) == (True, set())
     assert letters[eva][1] not in await region.living_ids(eva)
     assert await region.status(erasure_ids[fay]) == (False, {letters[fay][1]})
@@ -284,6 +409,10 @@ SCENARIOS = (
     a_repeated_request_erases_what_an_old_client_left,
     a_contest_keeps_the_rest,
     the_erasure_of_an_account_names_the_contact_details_that_stay,
+    an_old_clients_erasure_of_an_error_takes_its_parts,
+    the_status_names_what_an_earlier_release_may_have_left,
+    an_erasure_warns_of_a_summary_and_of_an_allergy_that_may_return,
+    a_moved_result_takes_its_message_out_of_the_wrong_chart,
     waiting_erasures_end_without_a_second_request,
 )
 

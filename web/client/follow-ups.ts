@@ -5,7 +5,7 @@ import { listingId, withChecksum } from "./content-ids.ts";
 import { newId } from "./session.js";
 import { sodium } from "./sodium.js";
 
-export const [CERTAIN, CONDITIONAL] = ["erasure-ordered", "no-longer-needed"];
+export const [CERTAIN, CONDITIONAL, SUSPECTED] = ["erasure-ordered", "no-longer-needed", "consent-withdrawn"];
 
 /** An erasure's entry in the ledger, with its id. */
 export interface Erasure {
@@ -50,7 +50,7 @@ export const followUpsOf = <Entry extends Erasure>(all: Entry[], { erasure, requ
 export function remainingParts(all: Erasure[], erasure: Erasure, livingIds: Set<string>): string[] {
   if (erasure.carried_out_ms === null) return [];
   const isAttested = erasure.holders.every((holder) => erasure.attested.includes(holder));
-  const waiting = followUpsOf(all, erasure).filter(({ outcome, basis }) => outcome === "pending" && (basis === CERTAIN || !isAttested));
+  const waiting = followUpsOf(all, erasure).filter(({ outcome, basis }) => outcome === "pending" && (basis !== CONDITIONAL || !isAttested));
   const listingIds = (erasure.records ?? []).filter((id) => !livingIds.has(id)).map(listingId);
   return [...new Set([...listingIds, ...waiting.flatMap(({ records }) => records ?? [])])].filter((id) => livingIds.has(id));
 }

@@ -4,18 +4,18 @@ import type { Line } from "./chart.js";
 import { isContent, listingId } from "./content-ids.ts";
 import type { ChartLinks } from "./record-links.ts";
 
-type Kind = "results" | "files" | "content" | "originals";
+type Kind = "results" | "files" | "content" | "originals" | "specimens";
 type Rules = Record<Kind, "all" | "own" | "unshared" | "none">;
 type Part = { kind: Kind; recordIds: string[]; isOwn: boolean };
 export type Selection = Record<"taken" | "left" | "unread", string[]> & { shared: Record<string, string[]> };
 
 export const PARTS_BY_ACTION = {
-  erase: { results: "unshared", files: "unshared", content: "unshared", originals: "own" },
-  withhold: { results: "all", files: "all", content: "all", originals: "all" },
-  relabel: { results: "own", files: "own", content: "own", originals: "own" },
-  move: { results: "own", files: "own", content: "own", originals: "unshared" },
-  export: { results: "own", files: "own", content: "own", originals: "unshared" },
-  replace: { results: "none", files: "none", content: "unshared", originals: "none" },
+  erase: { results: "unshared", files: "unshared", content: "unshared", originals: "own", specimens: "unshared" },
+  withhold: { results: "all", files: "all", content: "all", originals: "all", specimens: "all" },
+  relabel: { results: "own", files: "own", content: "own", originals: "own", specimens: "own" },
+  move: { results: "own", files: "own", content: "own", originals: "unshared", specimens: "unshared" },
+  export: { results: "own", files: "own", content: "own", originals: "unshared", specimens: "own" },
+  replace: { results: "none", files: "none", content: "unshared", originals: "none", specimens: "none" },
 } satisfies Record<string, Rules>;
 export type Action = keyof typeof PARTS_BY_ACTION;
 
@@ -51,8 +51,8 @@ export class Family {
     const orphanIds = this.#orphanIds(checkedIds.filter((id) => !chart.livingIds.has(id) && !chart.links.has(id)).map(chart.line));
     this.#leftovers = this.#living([...orphanIds, ...leftoverIds]).filter((id) => id !== listingId(id)).map((id) => this.#leftover(id));
     const [memberIds, parts] = this.#reach(PARTS_BY_ACTION.withhold, new Set());
-    const ofKind = (kind: Kind) => this.#idsOf(parts.filter((part) => part.kind === kind));
-    [this.versions, this.results, this.files, this.originals] = [this.#living(this.#namedIds), ofKind("results"), ofKind("files"), ofKind("originals")];
+    const ofKind = (...kinds: Kind[]) => this.#idsOf(parts.filter((part) => kinds.includes(part.kind)));
+    [this.versions, this.results, this.files, this.originals] = [this.#living(this.#namedIds), ofKind("results", "specimens"), ofKind("files"), ofKind("originals")];
     this.content = this.#living([...ofKind("content"), ...this.#listings(memberIds)]);
     this.shared = this.#sharers(parts, memberIds);
   }
@@ -81,7 +81,7 @@ export class Family {
       const partIds = [...chart.versions(targetIds)];
       for (const partId of partIds) append(this.#userIds, partId, recordId);
       const isOwn = chart.byAuthorOf(recordId, chart.versions(partIds.slice(0, 1))).filter((id) => !this.#unreadIds.has(id)).length === partIds.length;
-      if (kind && partIds.length) append(this.#parts, recordId, { kind, recordIds: partIds, isOwn });
+      if (kind && partIds.length) append(this.#parts, recordId, { kind: chart.typeOf(partIds[0]) === "Specimen" ? "specimens" : kind, recordIds: partIds, isOwn });
     };
     for (const name of links.results) use("results", chart.targets(recordId, name));
     for (const url of links.attachments) use("files", chart.files(recordId, url));
@@ -130,7 +130,7 @@ export class Family {
     // Other authors learn a file's id when it is anchored.
     const couldNeed = (unreadId: string) => part.recordIds.map(this.chart.line).some(({ author, recordedMs }) =>
       this.chart.line(unreadId).author === author || (part.kind === "files" && this.chart.line(unreadId).recordedMs >= recordedMs));
-    return ["results", "files"].includes(part.kind) && [...this.#unreadIds].some((id) => !takenIds.has(id) && couldNeed(id));
+    return ["results", "files", "specimens"].includes(part.kind) && [...this.#unreadIds].some((id) => !takenIds.has(id) && couldNeed(id));
   }
 
   #sharers(parts: Part[], memberIds: Set<string>): Selection["shared"] {

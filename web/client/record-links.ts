@@ -6,6 +6,9 @@ import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
 const ORIGINAL_TITLE = "The original of records that were made from it";
 const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
 const NARRATIVE_URL = /(?<=(?:src|href)=["'])[^"']+/g;
+const MEMBER_ELEMENTS = new Map([
+  ["DiagnosticReport", ["result", "media", "specimen"]], ["Observation", ["hasMember", "specimen"]], ["ServiceRequest", ["specimen"]], ["Specimen", ["parent"]],
+]);
 
 export type Header = Record<"resource_type" | "resource_id" | "full_url", string>;
 export type Links = { header: Header } & Record<"attachments" | "mentions" | "results" | "converted" | "contentIds", string[]>;
@@ -40,7 +43,7 @@ export function linksOf(header: Header, text: string): Links {
   const [type, resource] = [header.resource_type.replace(/^ListingOf/, ""), resourceIn(text)];
   const urls = [...texts(resource, "reference", "valueUri", "valueUrl"), ...(texts(resource, "div").join("").match(NARRATIVE_URL) ?? [])];
   const isOriginal = type === "DocumentReference" && texts(resource.content, "title").includes(ORIGINAL_TITLE);
-  const members = ["DiagnosticReport", "Observation"].includes(type) ? [resource.result, resource.hasMember, resource.media] : [];
+  const members = MEMBER_ELEMENTS.get(type)?.map((name) => resource[name]);
   return {
     header: { ...header, resource_type: type },
     attachments: fileUrls(texts(resource, "url")),

@@ -418,7 +418,7 @@ export default {
   "dicom.not_acceptable": ["The gateway cannot provide the images in the requested format.", "Retrieve the original files with `Accept: multipart/related; type=\"application/dicom\"; transfer-syntax=*`."],
   "dicom.not_installed": ["DICOMweb needs pydicom, an optional extra that is not installed.", "Run `pip install '.[imaging]'` in a clone, and restart the gateway."],
   "dicom.unmatched_patient": ["The images cannot be matched to exactly one registered patient.", "Assign the study in the review queue. Alternatively, register the patient or correct her details in the archive, and send the study again."],
-  "dicom.wrong_patient": ["The study was moved from another patient's chart, and its files still name that patient.", "Correct the patient in the archive, and send the files again. Until then, view the study's frames and metadata."],
+  "dicom.wrong_patient": ["The study was moved from another patient's chart, and its files lack the right patient's details.", "Correct the patient in the archive, and send the files again. Until then, view the study's frames and metadata."],
   "did.malformed": ["The text is neither a did:key of an Ed25519 or X25519 public key nor a did:consilium.", "Copy the whole identifier again: it starts with `did:key:z6Mk`, `did:key:z6LS` or `did:consilium`."],
   "did.other_network": ["The identifier belongs to another network.", "Use a node of the network whose chain id appears in the identifier."],
   "directory.bad_document": ["The document belongs to another institution, is not FHIR JSON, or is larger than 1 MB.", "Publish the listing with `consilium directory list`, and shorten it if it is too large."],

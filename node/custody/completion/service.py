@@ -17,8 +17,10 @@ from typing import Final
 import msgspec
 
 from consilium.client import follow_ups
+from consilium.client.content_ids import move_erasure_id
 from consilium.client.crypto import boxes
-from consilium.client.operations.charts.family import Action, Family, batches_of, split_files
+from consilium.client.operations.charts.family import Family, batches_of, split_files
+from consilium.client.operations.charts.moving import made_of
 from consilium.client.operations.charts.record_links import ChartLinks, Links, is_stored_part
 from consilium.client.wallet import Wallet
 from consilium.contracts.erasure import erasure_types
@@ -31,6 +33,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.custody.completion.own_chart import OwnCharts
+from consilium.node.custody.completion.suspected_parts import suspected_parts
 from consilium.runtime.jobs import Periodic, code_of, despite_failures
 from consilium.runtime.periodic import Pause
 from consilium.storage import schema
@@ -189,6 +192,8 @@ class ErasureCompletion:
             if follow_up.outcome == "pending" and follow_up_id not in work.shared
         }
         for follow_up_id, follow_up in waiting.items():
+            if follow_up.basis == follow_ups.SUSPECTED and self._living(follow_up.records or ()):
+                continue
             if self._chain.tip.time_ms >= max(follow_up.due_ms, self._next_checks_ms.get(follow_up_id, 0)):
                 return self._execution(erasure_id, work, follow_up_id, follow_up)
         if not any(self._living(follow_up.records or ()) for follow_up in waiting.values()):
@@ -231,10 +236,12 @@ class ErasureCompletion:
             if line.erased
             and (line.record in named_ids or erasure.compartment in (line.compartment, *line.also))
         ]
-        action = _action_of(erasure_id, erasure)
+        is_chosen = self._is_chosen(erasure_id, erasure)
+        is_replacement = not is_chosen and (
+            follow_ups.has_coverage(erasure_id, "all-parts") or move_erasure_id(erasure_id) in named_ids
+        )
         if not erased_ids or (
-            action == "replace"
-            and not any(line.visible and is_stored_part(line.record) for line in own_lines)
+            is_replacement and not any(line.visible and is_stored_part(line.record) for line in own_lines)
         ):
             return []
         self._charts.read(chart)
@@ -249,15 +256,36 @@ class ErasureCompletion:
             family.versions
         ):  # A hold retains a version, or it has an erasure of its own, which takes the parts.
             family = Family(chart, set(erased_ids) - chart.versions(family.versions))
-        selection = family.select(action)
+        selection = family.select("erase" if is_chosen else "replace")
         files, other_ids = split_files(chart, selection.taken)
         doubtful_ids = {part_id for left_id in selection.doubtful for part_id in chart.with_content(left_id)}
         doubtful_files, other_doubtful_ids = split_files(chart, doubtful_ids)
+        suspected_ids = set() if is_replacement else suspected_parts(family, set(erased_ids), erasure)
         batches_by_basis = {
             follow_ups.CERTAIN: (*files, *batches_of(chart, other_ids)),
             follow_ups.CONDITIONAL: (*doubtful_files, *batches_of(chart, other_doubtful_ids)),
+            follow_ups.SUSPECTED: batches_of(chart, suspected_ids - selection.taken - doubtful_ids),
         }
         return [(basis, batch) for basis, batches in batches_by_basis.items() for batch in batches if batch]
+
+    def _is_chosen(self, erasure_id: bytes, erasure: Erasure) -> bool:
+        """Return whether a user has certainly chosen an erasure, so that it takes all parts.
+
+        Moves and retractions also erase a record as `recorded-in-error`, and whatever replaces it may need its file.
+        An earlier release's id does not say which it is, but only an author retracts, and a move leaves a copy.
+        """
+        if (
+            erasure.basis != "recorded-in-error"
+            or erasure.records is None
+            or follow_ups.has_coverage(erasure_id, "known-parts")
+        ):
+            return True
+        copy_ids = (made_of(self._wallet, record_id)[0] for record_id in erasure.records)
+        return not (
+            erasure.requested_by == self._wallet.identity
+            or follow_ups.has_coverage(erasure_id, "all-parts")
+            or any(RECORDS.get(self._chain.state, copy_id) for copy_id in copy_ids)
+        )
 
     def _living(self, record_ids: Sequence[bytes]) -> list[bytes]:
         return [record_id for record_id in record_ids if follow_ups.is_living(self._chain.state, record_id)]
@@ -273,13 +301,3 @@ class ErasureCompletion:
         with self._lock:
             self._rows.put(erasure_id, None)
             self._turns.pop(erasure_id, None)
-
-
-def _action_of(erasure_id: bytes, erasure: Erasure) -> Action:
-    """Return which parts an erasure takes.
-
-    Moves and retractions also erase a record as `recorded-in-error`, and whatever replaces it may need its file. A
-    request with that basis therefore takes all parts only if its id says that a user has chosen it.
-    """
-    is_chosen = erasure.basis != "recorded-in-error" or follow_ups.has_coverage(erasure_id, "known-parts")
-    return "erase" if is_chosen or erasure.records is None else "replace"

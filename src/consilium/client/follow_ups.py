@@ -20,6 +20,8 @@ CERTAIN: Final[ErasureBasis] = "erasure-ordered"
 """The basis of a follow-up for parts that no other record needs. Custodians withhold them while it waits."""
 CONDITIONAL: Final[ErasureBasis] = "no-longer-needed"
 """The basis of a follow-up for a file that another record may need. The file stays readable while it waits."""
+SUSPECTED: Final[ErasureBasis] = "consent-withdrawn"
+"""The basis of a follow-up for records that only may be parts. They stay readable until the patient decides."""
 FOLLOW_UPS_MAX: Final = 1_024
 
 Coverage = Literal["all-parts", "known-parts"]
@@ -31,12 +33,17 @@ _STEP: Final = b"consilium/erasure-follow-up/1"
 
 def new_erasure_id(coverage: Coverage) -> bytes:
     """Generate an erasure's id, whose checksum tells the records' authors what the request covers."""
-    return with_checksum(f"consilium/erasure-id/{coverage}".encode(), secrets.token_bytes(_ID_BYTES))
+    return with_coverage(secrets.token_bytes(_ID_BYTES), coverage)
+
+
+def with_coverage(erasure_id: bytes, coverage: Coverage) -> bytes:
+    """Return an id that ends with the checksum for this coverage."""
+    return with_checksum(f"consilium/erasure-id/{coverage}".encode(), erasure_id)
 
 
 def has_coverage(erasure_id: bytes, coverage: Coverage) -> bool:
     """Return whether `new_erasure_id` has generated an id for this coverage."""
-    return erasure_id == with_checksum(f"consilium/erasure-id/{coverage}".encode(), erasure_id)
+    return erasure_id == with_coverage(erasure_id, coverage)
 
 
 def follow_up_id(erasure_id: bytes, requester: bytes, number: int) -> bytes:
@@ -89,6 +96,6 @@ def remaining_parts(state: StateReader, erasure_id: bytes) -> dict[bytes, bytes 
     for requester in dict.fromkeys([erasure.requested_by, *erasure.holders]):
         for waiting_id, follow_up in follow_ups_of(state, erasure_id, erasure.patient, requester)[0].items():
             # An author attests despite a conditional follow-up only if another record does need the file.
-            if follow_up.outcome == "pending" and (follow_up.basis == CERTAIN or not erasure.complete):
+            if follow_up.outcome == "pending" and (follow_up.basis != CONDITIONAL or not erasure.complete):
                 remaining |= dict.fromkeys(follow_up.records or (), waiting_id)
     return {part_id: waiting_id for part_id, waiting_id in remaining.items() if is_living(state, part_id)}

@@ -20,7 +20,7 @@ AREAS: Final = {
             "transfer-syntax=*`.",
         ),
         "dicom.wrong_patient": CatalogueEntry(
-            "The study was moved from another patient's chart, and its files still name that patient.",
+            "The study was moved from another patient's chart, and its files lack the right patient's details.",
             "Correct the patient in the archive, and send the files again. Until then, view the study's frames and "
             "metadata.",
         ),

@@ -3,10 +3,11 @@
 import { html, nothing } from "lit";
 import { hasStrictPowers } from "../../client/blocks.ts";
 import { generalOf } from "../../client/consents.js";
+import { isPart } from "../../client/content-ids.ts";
 import { erasedKeys, renewErasedKeys } from "../../client/erased-keys.ts";
 import { carryOut, companionsOf, contest, livingIdsOf, planErasure } from "../../client/erasure-plan.ts";
 import { coversNewerRecords, erase, erasureCertificate, erasures } from "../../client/erasure.js";
-import { CERTAIN, followUpsOf, remainingParts } from "../../client/follow-ups.ts";
+import { CERTAIN, CONDITIONAL, SUSPECTED, followUpsOf, remainingParts } from "../../client/follow-ups.ts";
 import { staticContext } from "../chart/context.ts";
 import { entryLine } from "../chart/entry.ts";
 import { retainedData } from "../export/members.ts";
@@ -50,8 +51,8 @@ class ErasePage extends Page {
     this.needsKey = false;
     /** The chart's records that are not erased. @type {Set<string>} */
     this.livingIds = new Set();
-    /** The institutions that store an emergency summary. @type {string[]} */
-    this.summaryHolders = [];
+    /** The institutions that store an emergency summary, with the time of each. @type {Map<string, number>} */
+    this.summaryHolders = new Map();
   }
 
   async load() {
@@ -108,9 +109,9 @@ class ErasePage extends Page {
     const plan = what.records && (await this.#plan(what.records));
     if (what.records && !plan) return;
     const parts = plan ? partsNotice(plan.family, "erase", (id) => this.context?.chart.entry(id)?.title) : nothing;
-    const means = [...(waits ? ["waits"] : []), "closed", scope, ...(scope === "all" && this.isOwn ? ["booking"] : []), "holders", "kept", "read", "copy"];
+    const means = [...(waits ? ["waits"] : []), "closed", scope, ...(scope === "one" ? ["again"] : []), ...(scope === "all" && this.isOwn ? ["booking"] : []), "holders", "kept", "read", "copy"];
     const linked = scope === "all" ? await linkedAccountsWarning(this.session, this.patient, "erase") : nothing;
-    const summaries = scope === "all" && this.isOwn ? nothing : summariesWarning(this.session, this.summaryHolders);
+    const summaries = scope === "all" && this.isOwn ? nothing : summariesWarning(this.session, [...this.summaryHolders.keys()]);
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(waits ? "erase.yes.request" : scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
       shows: html`${whose}${scope === "one" ? html`<p><b>${this.entry.title}</b></p>` : nothing}
@@ -149,9 +150,12 @@ class ErasePage extends Page {
     if (!partIds.length) return nothing;
     const waiting = followUpsOf(this.past, one).filter(({ outcome, records }) => outcome === "pending" && records.some((id) => partIds.includes(id)));
     const dueMs = Math.max(...waiting.filter(({ basis }) => basis === CERTAIN).map((followUp) => followUp.due_ms));
+    const suspectedIds = waiting.filter(({ basis }) => basis === SUSPECTED).flatMap(({ records }) => records).filter((id) => partIds.includes(id) && !isPart(id));
     return html`<section class="erasure-part"><h4>${t("erase.rest")}</h4><p>${t("erase.rest.count", { count: partIds.length })}</p>
       ${dueMs > 0 ? html`<p>${t("erase.rest.due", { date: day(dueMs) })}</p>` : nothing}
-      ${waiting.some(({ basis }) => basis !== CERTAIN) ? html`<p>${t("erase.rest.doubtful")}</p>` : nothing}
+      ${waiting.some(({ basis }) => basis === CONDITIONAL) ? html`<p>${t("erase.rest.doubtful")}</p>` : nothing}
+      ${suspectedIds.length ? html`<p>${t("erase.rest.suspected")}</p>
+        <ul>${suspectedIds.map((id, index) => html`<li><a href="#/erase/${id}">${t("erase.rest.open", { number: index + 1 })}</a></li>`)}</ul>` : nothing}
       <div class="buttons">
         ${this.isOwn ? html`<button class="danger" @click=${() => this.#ask({ records: one.records?.filter((id) => !this.livingIds.has(id)) ?? partIds }, "rest")}>${t("erase.rest.button")}</button>` : nothing}
         ${waiting.length ? html`<button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>` : nothing}</div></section>`;
@@ -173,6 +177,7 @@ class ErasePage extends Page {
       ${summary.destroyed ? html`<section class="erasure-part"><h4>${t("erase.destroyed")}</h4><p>${summary.destroyed}</p>
         ${listed("erase.attested", one.attested)}${listed("erase.missing", missing)}${statements(summary.notKept)}</section>` : nothing}
       ${this.#remainder(one)}
+      ${listed("erase.summary.stays", [...this.summaryHolders].filter(([, placedMs]) => placedMs <= one.carried_out_ms).map(([holder]) => holder))}
       ${summary.kept.length ? html`<section class="erasure-part"><h4>${t("erase.kept")}</h4>${statements(summary.kept)}</section>` : nothing}
       ${one.outcome === "pending" ? html`<div class="buttons"><button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>
         ${outcome === "due" ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}

@@ -5,12 +5,12 @@ import type { Session } from "../../client/session.js";
 import { t } from "../parts/language.js";
 import "../parts/names.js";
 
-/** Returns the institutions that store a patient's emergency summary, like `summary_holders` in the SDK. */
-export async function summaryHolders(session: Session, patient: string): Promise<string[]> {
+/** Returns the institutions that store a patient's emergency summary, like `summary_holders` in the SDK, each with the time at which it was placed. */
+export async function summaryHolders(session: Session, patient: string): Promise<Map<string, number>> {
   const { validators }: { validators: { institution: string }[] } = await session.rpc.call("node.status");
   const members = [...new Set(validators.map(({ institution }) => institution))];
   const summaries = await Promise.all(members.map((member) => session.state("summary", patient, member)));
-  return members.filter((_, index) => summaries[index]);
+  return new Map(members.flatMap((member, index) => (summaries[index] ? [[member, summaries[index].placed_ms]] : [])));
 }
 
 /** Returns a warning for a confirmation dialog, with one checkbox for each summary. */

@@ -13,7 +13,7 @@ export function partsNotice(family: Family, action: Action, titleOf: (recordId: 
   for (const kind of ["results", "files", "originals"] as const) {
     for (const id of family[kind].filter((partId) => chart.history(partId)[0] === partId)) {
       const others = titles([...chart.versions([id])].flatMap((version) => shared[version] ?? []));
-      const part = t(`parts.${kind}`, { title: title(id) ?? t("parts.untitled") });
+      const part = t(chart.typeOf(id) === "Specimen" ? "parts.specimen" : `parts.${kind}`, { title: title(id) ?? t("parts.untitled") });
       if (left.includes(id)) stays.push(`${part} ${others ? t("parts.needed", { others }) : t("parts.doubtful")}`);
       else if (taken.includes(id)) goes.push(others && kind !== "originals" ? `${part} ${t("parts.needed", { others })}` : part);
       if (others && kind === "originals" && taken.includes(id)) stays.push(t("parts.converted", { others }));

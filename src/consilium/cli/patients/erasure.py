@@ -28,6 +28,7 @@ from consilium.cli.patients.erasure_output import (
     describe_erasure_verdict,
     describe_remaining,
     describe_status,
+    describe_summaries,
     describe_unlinked,
     erasure_value,
     remaining_value,
@@ -38,6 +39,7 @@ from consilium.cli.patients.retained_data import describe_retained, retained_val
 from consilium.cli.records.erased_keys import renew_after_erasure
 from consilium.cli.records.parts_notice import describe_parts
 from consilium.client.certified_state import CertifiedState
+from consilium.client.follow_ups import SUSPECTED
 from consilium.client.operations.charts import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
 from consilium.client.rpc import Committed
@@ -136,15 +138,20 @@ async def request(
         raise typer.BadParameter("--linked-wallet is for the erasure of all of your own data")
     # The erasure destroys the links, so they are looked up first.
     accounts = await linked_erasure.linked_accounts(session, linked, report) if is_own and not records else []
-    for holder in (
-        await erasing.summary_holders(session, patient or session.identity) if records or compartment else ()
-    ):
-        report.note(
-            f"The emergency summary at {holder.hex()} stays. If it mentions what you erase, replace it with "
-            "`consilium summaries place`, or withdraw it."
-        )
+    holders = (
+        await erasing.summary_holders(session, patient or session.identity) if records or compartment else []
+    )
+    sentences = describe_summaries(holder_ids := [holder.hex() for holder in holders])
     plan = await erasing.plan_erasure(session, records, patient=patient) if records else None
-    if plan is not None and (sentences := describe_parts(plan.family, plan.selection)):
+    if plan is not None:
+        sentences += describe_parts(plan.family, plan.selection)
+        sentences += [
+            f"If a sender states {plan.family.chart.type_of(record_id)} {record_id.hex()} again, for example at the "
+            "next admission, its new message is stored, and the record can return. If the fact is wrong, ask the "
+            "sender to correct its own system."
+            for record_id in plan.may_return
+        ]
+    if sentences:
         report.note("\n".join(sentences))
         if not yes and sys.stdin.isatty():
             await asyncio.to_thread(typer.confirm, "Erase?", abort=True, err=True)
@@ -159,6 +166,10 @@ async def request(
         plan=plan,
     )
     answer = _verdict_answer(verdict, commit_result)
+    if holder_ids:
+        answer.value["summaries"] = holder_ids
+    if result.may_return:
+        answer.value["may_return"] = [record_id.hex() for record_id in result.may_return]
     if result.erased_parts:
         answer.value["erased_parts"] = [part_id.hex() for part_id in result.erased_parts]
     for file_id in result.kept_files:
@@ -375,6 +386,13 @@ async def status(session: Session, erasure: ErasureArgument) -> Answer:
     json_output = erasure_value(erasure, erasure_state) | {"departed": departed_holders}
     if remaining := remaining_value(await erasing.remaining(session, erasure)):
         json_output |= {"remaining": remaining, "complete": False}
+    for follow_up_id in dict.fromkeys(part["erasure"] for part in remaining):
+        if follow_up_id and (await erasing.status(session, bytes.fromhex(follow_up_id))).basis == SUSPECTED:
+            json_output.setdefault("suspected", []).append(follow_up_id)
+    if (erased_ms := erasure_state.carried_out_ms) and (
+        holders := await erasing.summary_holders(session, erasure_state.patient, erased_ms)
+    ):
+        json_output["summaries"] = [holder.hex() for holder in holders]
     return Answer(json_output, describe_status(json_output))
 
 

@@ -95,6 +95,15 @@ def describe_remaining(remaining: list[dict[str, str | None]]) -> list[str]:
     return [*lines, "The patient can erase these parts now by repeating the request."] if lines else []
 
 
+def describe_summaries(holders: list[str]) -> list[str]:
+    """Return a warning for each institution whose emergency summary an erasure does not change."""
+    return [
+        f"The emergency summary at {holder} stays. If it mentions an erased fact, replace it with "
+        "`consilium summaries place`, or withdraw it."
+        for holder in holders
+    ]
+
+
 def certified_value(certificate: Certified) -> dict[str, Any]:
     """Return a verified erasure certificate as JSON. `recipients` is reported by the issuing node and is not proved."""
     is_whole_patient = certificate.records is None and certificate.compartment is None
@@ -157,6 +166,12 @@ def describe_status(status: dict[str, Any]) -> str:
         f"of {_describe_scope(status)}, ordered by {status['requested_by']} on {when(status['requested_ms'])}",
         *_describe_holds(status),
         *describe_remaining(status.get("remaining", [])),
+        *(
+            f"The records of erasure {follow_up_id} may be unrelated, so they stay readable until the patient decides. "
+            "She should read them first, and can contest that erasure to keep them."
+            for follow_up_id in status.get("suspected", [])
+        ),
+        *describe_summaries(status.get("summaries", [])),
         f"{len(status['attested'])} of {len(status['attested']) + len(status['missing'])} holders attested",
     ]
     for holder in status["missing"]:

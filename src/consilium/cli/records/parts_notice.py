@@ -24,7 +24,8 @@ def describe_parts(family: Family, selection: Selection) -> list[str]:
         ("original", family.originals),
     ):
         for part_id in sorted(part_ids - later_ids):
-            part, sharer_ids = f"The {kind} {part_id.hex()}", selection.shared.get(part_id, ())
+            name = "specimen" if family.chart.type_of(part_id) == "Specimen" else kind
+            part, sharer_ids = f"The {name} {part_id.hex()}", selection.shared.get(part_id, ())
             if part_id in selection.left:
                 reason = f"{names(sharer_ids)} needs it" if sharer_ids else "another record may need it"
                 sentences.append(f"{part} stays, because {reason}.")

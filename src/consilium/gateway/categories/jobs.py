@@ -1,4 +1,4 @@
-"""Declare the jobs that notice relabelled records, and that classify the queued charts again."""
+"""Declare the jobs that notice relabelled records and those from the SDK, and that classify the queued charts again."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import Any, Final
 import sqlalchemy as sa
 
 from consilium.client.content_ids import is_content
+from consilium.client.operations.records.records import general_compartment
 from consilium.client.rpc import EventAt
 from consilium.client.session import Session
-from consilium.contracts.records.records import COMPARTMENTS, RECORDS
+from consilium.contracts.records.records import COMPARTMENTS, COMPLETED, RECORDS, Completed
 from consilium.contracts.writing.corrections import CORRECTED, Corrected
 from consilium.database import DatabaseTransaction
 from consilium.database.jobs import Follower, WorkQueue
@@ -18,6 +19,7 @@ from consilium.gateway.categories.reclassifier import Reclassifier
 from consilium.gateway.files.storing import ContentStore
 from consilium.ingest.matching import dependencies
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.matching.reconciliation import own_lines
 from consilium.ingest.matching.tables import ACCOUNTS, BOOKMARKS, RECLASSIFICATIONS
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
@@ -45,6 +47,19 @@ def category_jobs(session: Session, journal: IntakeJournal, contents: ContentSto
         compartment = await session.state(COMPARTMENTS, new.compartment)
         return None if compartment is None or compartment.general else correction.patient
 
+    async def unclassified_patient(entry: EventAt) -> bytes | None:
+        """Return the patient if a program has bypassed the journal, in a chart that has a category to inherit."""
+        patient, author = entry.event.subjects[:2]
+        bundle_id = codec.decode(entry.event.data, Completed, EVENT_BYTES_MAX).bundle
+        if author != session.identity or await database.query_grouped(journal.has_started, bundle_id):
+            return None
+        lines = await own_lines(session, patient)
+        if all(line.bundle != bundle_id for line in lines):  # It has only content records.
+            return None
+        general_id, _, _ = await general_compartment(session, patient)
+        is_sensitive = any(line.compartment != general_id for line in lines)
+        return patient if is_sensitive or await database.query(journal.has_marks, patient) else None
+
     def finish(patient: bytes, request: bytes) -> None:
         with database.write() as transaction:
             dependencies.finish(transaction, patient, request)
@@ -71,12 +86,14 @@ def category_jobs(session: Session, journal: IntakeJournal, contents: ContentSto
         database=database,
         rpc=session.rpc,
         clock_ms=lambda: session.clock_ms,
-        kinds=[CORRECTED.name],
+        kinds=[CORRECTED.name, COMPLETED.name],
         load_bookmark=lambda transaction: transaction.execute(bookmark_query).scalar(),
         save_bookmark=lambda transaction, text: transaction.upsert(
             BOOKMARKS, {"job": _FOLLOWER, "bookmark": text}
         ),
-        find=relabelled_patient,
+        find=lambda entry: (
+            relabelled_patient if entry.event.kind == CORRECTED.name else unclassified_patient
+        )(entry),
         apply=dependencies.queue,
         patient_of=lambda event: event.subjects[0],
         order_by=lambda event: event.subjects[0],

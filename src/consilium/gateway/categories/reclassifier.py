@@ -14,7 +14,9 @@ from typing import Final
 
 from consilium.client.content_ids import content_ids_in, with_copies
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts.moving import withdraw
 from consilium.client.operations.records.contents import Content, copy_of, own_key
+from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session, new_id, slices
 from consilium.contracts.kernel.classes import ADOLESCENT
@@ -23,8 +25,10 @@ from consilium.contracts.registry import operation
 from consilium.contracts.writing.corrections import Correct
 from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.formats.dicom.layout import batches_of
 from consilium.gateway.categories.notices import report_readers, report_unprotected
 from consilium.gateway.categories.stored_chart import CurrentRecord, StoredChart, has_all_compartments
+from consilium.gateway.files.renaming import image_renamer
 from consilium.gateway.files.storing import ContentStore
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.institution_table import table_of
@@ -36,8 +40,10 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.queue.inbox import schedule_erasure
 from consilium.ingest.queue.recorder import JOINED_ITEMS_MAX, RUN_BYTES_MAX
 from consilium.ingest.revisions import with_categories
+from consilium.ingest.validation.sender_addresses import FIRST_VERSION
 
 _EMPTY_HEADER: Final = HeaderFields("Binary", "", "application/octet-stream")
 
@@ -100,9 +106,45 @@ class Reclassifier:
         await database.run(partial(self._earlier_classes.note, is_propagated=True), patient, gained_by_name)
         await self._close_old_content(chart)
         await report_readers(session, database, chart)
+        for record in records:
+            if record.content_ids and record.version.kind == "ImagingStudy" and record not in exposed_records:
+                await self._rename_moved_images(intake, chart, record)
+
+    async def _rename_moved_images(self, intake: Intake, chart: StoredChart, record: CurrentRecord) -> None:
+        """Replace the files of a study that release 0.5.0 moved unchanged. The chart's next turn withdraws them."""
+        session, database = self._session, self._journal.database
+        versions = [await read_own_record(session, line.record) for line in record.lines]
+        current, first = versions[0], versions[-1]
+        if current is None or first is None or FIRST_VERSION.encode() not in first.raw:
+            return
+        living_ids = {line.record for line in chart.lines.values() if line.visible}
+        moved_count = len(batches_of(first.resource))  # Later batches were sent for the right patient.
+        needed_ids = {content_id for other in chart.records.values() for content_id in other.content_ids}
+        for version in filter(None, versions):
+            renamer, batches = (
+                image_renamer(session, self._journal, chart.patient),
+                batches_of(version.resource)[:moved_count],
+            )
+            content_ids = {
+                content_id for batch in batches for content_id in (batch.index_id, *batch.content_ids)
+            }
+            if content_ids <= living_ids:
+                await renamer.prepare(batches)
+            if renamer.has_wrong_patient and version is current:
+                await self._write_versions(intake, chart, [record], "", renamer)
+                await database.run(self._journal.queue_reclassification, chart.patient)
+                return
+            for content_id in sorted(content_ids - needed_ids) if renamer.has_wrong_patient else ():
+                if (verdict := await withdraw(session, content_id)).outcome == "pending":
+                    await database.run(schedule_erasure, database, verdict.erasure, verdict.due_ms)
 
     async def _write_versions(
-        self, intake: Intake, chart: StoredChart, records: Sequence[CurrentRecord], birth_date: str
+        self,
+        intake: Intake,
+        chart: StoredChart,
+        records: Sequence[CurrentRecord],
+        birth_date: str,
+        renamer: ImageRenamer | None = None,
     ) -> None:
         changes, size_bytes = DeduplicationResult(), 0
         for record in records:
@@ -118,7 +160,7 @@ class Reclassifier:
                 record.stored.gain([ADOLESCENT])
             record_id, categories = new_id(), chart.categories_for(record)
             header = with_categories(own_record.header, record.stored.gained, self._table)
-            raw = await self._with_copies(chart, record, own_record.raw, header)
+            raw = await self._with_copies(chart, record, own_record.raw, header, renamer)
             changes.payloads.append(Payload(raw, header, categories, record_id))
             changes.fingerprints.append(
                 record.version._replace(record=record_id, earlier=record.version.record)
@@ -139,7 +181,12 @@ class Reclassifier:
         return any(reason.rule == "minor" for reason in classification.reasons)
 
     async def _with_copies(
-        self, chart: StoredChart, record: CurrentRecord, raw: bytes, header: HeaderFields
+        self,
+        chart: StoredChart,
+        record: CurrentRecord,
+        raw: bytes,
+        header: HeaderFields,
+        renamer: ImageRenamer | None,
     ) -> bytes:
         """Copy a record's content to its new categories, and return the record with the ids of the copies."""
         source_ids = [
@@ -156,6 +203,8 @@ class Reclassifier:
         }
         if not copies:
             return raw
+        if renamer is not None:
+            copies = {source_id: renamer.renamed(source_id, copy) for source_id, copy in copies.items()}
         copy_ids = await self._contents.store(
             chart.patient, chart.categories_for(record), list(copies.values())
         )

@@ -16,7 +16,7 @@ from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
-from consilium.contracts.kernel.classes import RESTRICTED, SENSITIVE
+from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.gateway.categories.restrictions import restriction_name
 from consilium.ingest.classification.inheritance import StoredRecord, inherit
 from consilium.ingest.classification.links import SourcedResource, plain_reference
@@ -105,7 +105,9 @@ class StoredChart:
     def categories_for(self, record: CurrentRecord) -> tuple[int, ...]:
         """Return the categories of a record's next version or content, which is then in no fewer compartments."""
         is_unsorted = has_all_compartments(record.lines[0]) and self._class_map is not None
-        return tuple(sorted(SENSITIVE if is_unsorted else record.stored.categories | record.stored.gained))
+        return tuple(
+            sorted(SENSITIVE if is_unsorted else record.stored.categories | record.stored.gained)
+        ) or (GENERAL,)
 
     def _list_records(self, index: RecordIndex, earlier_classes: EarlierClasses) -> None:
         earlier_ids = {line.later: line.record for line in self.lines.values() if line.later}

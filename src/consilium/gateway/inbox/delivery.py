@@ -247,8 +247,12 @@ class Delivery:
             if new.baseline is None and time_ms > 0 and is_historical(time_ms, new.line.anchored_ms)
         }
         # A sender may withdraw a resource and write the same content as another one.
+        # A version that the audience has missed took its baseline out of the inbox, so it is no repetition.
         earlier_contents = _contents(
-            part for new in reading.news for part in reading.notices_of(new.baseline).values()
+            part
+            for new in reading.news
+            if not any(version in reading.missed_ids for version in new.new_versions)
+            for part in reading.notices_of(new.baseline).values()
         )
         for new, kind, new_part, time_ms in self._candidates:
             entry, part = reading.entries[new_part.record], self._as_correction(new, kind, new_part)
@@ -278,7 +282,7 @@ class Delivery:
         if (
             earlier is None
             or part.resource_type != "Observation"
-            or (is_earlier_new and earlier.digest == part.digest)
+            or ((is_earlier_new or part.record in self._reading.missed_ids) and earlier.digest == part.digest)
         ):
             return part
         is_critical = part.is_critical or (is_earlier_new and earlier.is_critical)

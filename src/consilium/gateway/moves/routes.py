@@ -11,7 +11,7 @@ as a correction, and requests the erasure of the earlier versions.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import Annotated, Any, Final
@@ -20,6 +20,7 @@ import msgspec
 from aiohttp import web
 
 from consilium.client.documents.listings import facts_of
+from consilium.client.operations.charts import moving
 from consilium.client.operations.charts.parts import family_of
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
@@ -48,6 +49,7 @@ from consilium.ingest.classification.institution_table import network_table_of
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import holds_original
 from consilium.ingest.matching.moved_copies import STAFF_CLIENT
+from consilium.ingest.queue.inbox import schedule_erasure
 from consilium.ledger.errors import Refused
 
 RECORDS_MAX: Final = 500
@@ -69,9 +71,10 @@ class MoveRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class MoveResult(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`withdrawn` lists the originals that name the wrong patient. They have left her chart, but were not copied.
+    """`withdrawn` lists the originals that have left the wrong chart without a copy, because they name its patient,
+    have records that stay with her, or are closed to the requester.
 
-    `left` lists the parts that stay in her chart, such as a message that also has other results.
+    `left` lists the parts that stay in her chart, such as a specimen that other results need.
     """
 
     withdrawn: list[str]
@@ -144,11 +147,14 @@ class RecordMoves:
         record_ids = [record.record for record in records]
         family = await family_of(self._institution, chart.patient, record_ids)
         selection = await asyncio.to_thread(family.select, "move")
-        records += related.among(selection.taken.difference(record_ids))
+        records += related.among((selection.taken | selection.left & family.originals).difference(record_ids))
         # A part stays if other records need it, or if the requester may not read it.
-        left_ids = (
-            selection.left | selection.taken & (family.results | family.files | family.originals)
-        ).difference(record.record for record in records)
+        left_ids = {
+            part_id
+            for part_id in (family.results | family.files | family.originals)
+            & (selection.left | selection.taken)
+            if family.chart.lines[part_id].later is None
+        }.difference(record.record for record in records)
         labels = {
             await self._writes.whole(requester, record): await self._labels(record) for record in records
         }
@@ -157,12 +163,20 @@ class RecordMoves:
             for details in await self._directory.demographics(requester, [right_patient], current_only=True)
             for entry in details
         ]
-        requests = await asyncio.to_thread(_requests, chart, related, labels, right_patient, right_details)
+        requests = await asyncio.to_thread(
+            _requests, chart, related, labels, right_patient, right_details, selection.left
+        )
         await self._writer.write(replace(requester, client=STAFF_CLIENT), requests, base)
         withdrawn_ids = {request.id for request in requests if request.method == "DELETE"}
+        closed_ids = sorted(left_ids & family.originals)
+        for original_id in closed_ids:
+            verdict = await moving.withdraw(self._institution, original_id)
+            if verdict.outcome == "pending":
+                await self._database.run(schedule_erasure, self._database, verdict.erasure, verdict.due_ms)
         return MoveResult(
-            [record.record.hex() for record in records if record.id in withdrawn_ids],
-            sorted(part_id.hex() for part_id in left_ids if family.chart.lines[part_id].later is None),
+            [record.record.hex() for record in records if record.id in withdrawn_ids]
+            + [*map(bytes.hex, closed_ids)],
+            sorted(part_id.hex() for part_id in left_ids - family.originals),
         )
 
     async def _earlier_result(self, chart: OpenChart, body: MoveRequest) -> MoveResult | None:
@@ -224,6 +238,7 @@ def _requests(
     labels: Mapping[Entry, _Labels],
     right_patient: bytes,
     right_details: Sequence[Mapping[str, Any]],
+    shared_ids: Collection[bytes],
 ) -> list[WriteRequest]:
     """Return the writes that move the records in `labels`, and copy the shared resources that they need."""
     wrong_details = [entry.resource for entry in chart.of_types(["Patient"]) if entry.record]
@@ -232,7 +247,8 @@ def _requests(
         for entry in labels
         if holds_original(entry.resource)
         and (
-            not wrong_details
+            entry.record in shared_ids
+            or not wrong_details
             or names_patient({"content": entry.resource["content"]}, wrong_details, right_details)
         )
     ]

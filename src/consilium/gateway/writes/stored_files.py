@@ -20,9 +20,11 @@ from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.contracts.records.records import PATIENTS, RECORDS
+from consilium.formats.dicom.layout import batches_of
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.file_entries import OWNER_TYPES, is_plain_file
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.files.renaming import image_renamer
 from consilium.gateway.files.storing import ContentStore
 from consilium.gateway.rest.files import allow_transfer
 from consilium.gateway.rest.outcomes import HttpError
@@ -174,6 +176,10 @@ class StoredFiles:
                 *place.also,
             } or copy.header != key.header.fields:
                 copies[source_id] = copy
+        if copies and step.kind == "ImagingStudy" and step.patient != step.before.patient:
+            renamer = image_renamer(self._session, self._journal, step.patient)
+            await renamer.prepare(batches_of(step.value))
+            copies = {source_id: renamer.renamed(source_id, copy) for source_id, copy in copies.items()}
         if copies:
             await self._store.store(step.patient, payload.classes, list(copies.values()))
         copy_ids = {source_id: copy.record_id for source_id, copy in copies.items()}

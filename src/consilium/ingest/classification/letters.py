@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from threading import Lock
 from typing import Any, Final
 
+from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.formats.fhir.values import named_objects, parts
 from consilium.ingest.classification.file_text import (
     TEXT_CHARS_MAX,
@@ -25,7 +26,6 @@ from consilium.ingest.classification.file_text import (
 from consilium.ingest.classification.languages import is_supported_tag, is_supported_text
 from consilium.ingest.classification.letter_search import letter_categories
 from consilium.ingest.classification.links import (
-    ORIGINAL_TITLE,
     SourcedResource,
     is_document,
     plain_reference,

@@ -27,8 +27,6 @@ ORDER_NUMBER: Final = "order-number"
 """The prefix of the name by which an image refers to its order. DICOM rarely says who has issued a number."""
 RECEIVED_ORDER: Final = "received-order"
 """The prefix of the names under which the categories of another member's referral or order are remembered."""
-ORIGINAL_TITLE: Final = "The original of records that were made from it"
-"""The attachment title by which the importer recognises an original, also one from an earlier release."""
 
 
 class SourcedResource(NamedTuple):

@@ -598,6 +598,11 @@ class IntakeJournal:
             )
             return all(row is not None and row.is_done for row in rows)
 
+    def has_started(self, bundle_id: bytes) -> bool:
+        """Return whether an import has written a bundle, or is writing it."""
+        with self.database.read() as transaction:
+            return transaction.execute(_IMPORT, {"of": self._bundle(bundle_id)}).first() is not None
+
     def has_records(self, identity: bytes) -> bool:
         """Return whether an import for an account has finished."""
         with self.database.read() as transaction:

@@ -16,7 +16,7 @@ CHANGED_AFTER_MOVE: Final = (
 
 
 def drop_returning(changes: DeduplicationResult, index: RecordIndex) -> None:
-    """Remove the new versions of moved records from `changes`, with the originals that hold nothing else.
+    """Remove the new versions of moved records from `changes`, with the originals that contain them.
 
     `index` must already have the changes. The FHIR endpoint decides for its own senders.
     """
@@ -43,16 +43,11 @@ def drop_returning(changes: DeduplicationResult, index: RecordIndex) -> None:
     changes.numbered_records = [
         numbered for numbered in changes.numbered_records if numbered.record not in returning_ids
     ]
-    needed_sources = {
-        new.source for new in changes.fingerprints if not new.is_original and new.kind != "Patient"
-    }
     changes.older += changes.drop(
         {
             new.record
             for new, payload in zip(changes.fingerprints, changes.payloads, strict=True)
-            if new.is_original
-            and new.source not in needed_sources
-            and not moved_references.isdisjoint(derived_references(parse(payload.raw)))
+            if new.is_original and not moved_references.isdisjoint(derived_references(parse(payload.raw)))
         }
     )
 

@@ -497,8 +497,7 @@ class Inbox:
 
     def schedule_erasure(self, erasure_id: bytes, due_ms: int) -> None:
         """Durably schedule an erasure."""
-        with self.database.write() as transaction:
-            transaction.upsert(SCHEDULED_ERASURES, erasure_row(transaction, erasure_id, due_ms))
+        schedule_erasure(self.database, erasure_id, due_ms)
 
     def due_erasures(self, now_ms: int) -> list[bytes]:
         """Return the scheduled erasures that are due."""
@@ -554,6 +553,12 @@ def run_row(transaction: DatabaseTransaction, identity: bytes, digest: bytes, ru
     """Return the row for an import's progress."""
     patient = transaction.database.patient_ref(identity)
     return {"digest": digest, "patient": patient, "run": transaction.pack(patient, run)}
+
+
+def schedule_erasure(database: Database, erasure_id: bytes, due_ms: int) -> None:
+    """Durably make the queue carry out a requested erasure when it is due."""
+    with database.write() as transaction:
+        transaction.upsert(SCHEDULED_ERASURES, erasure_row(transaction, erasure_id, due_ms))
 
 
 def erasure_row(transaction: DatabaseTransaction, erasure_id: bytes, due_ms: int) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from typing import Final
 
 import structlog
 
+from consilium.client.follow_ups import with_coverage
 from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
 from consilium.contracts.erasure.erasure_types import ERASURES
@@ -37,7 +38,7 @@ class RecordWithdrawer:
     async def erase(self, identity: bytes, record_ids: Sequence[bytes]) -> None:
         """Request the erasure of a patient's records. This is idempotent."""
         for record_id in record_ids:
-            erasure_id = self._hasher.keyed_hash("erasure", record_id.hex())
+            erasure_id = with_coverage(self._hasher.keyed_hash("erasure", record_id.hex()), "all-parts")
             try:
                 erasure_decision, _ = await erasure.request(
                     self._session,

@@ -12,8 +12,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from consilium.client.crypto.part_tags import ORIGINAL_TITLE as ORIGINAL_TITLE
 from consilium.formats.us_core.profiles import completed
-from consilium.ingest.classification.links import ORIGINAL_TITLE as ORIGINAL_TITLE
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.validation.problems import Problem
 

@@ -21,6 +21,7 @@ from consilium.client.operations.charts.erasure_plan import (
     is_unneeded,
     originals_outside,
     plan_erasure as plan_erasure,
+    summary_holders as summary_holders,
 )
 from consilium.client.operations.charts.patient_data import merged_accounts_of
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
@@ -35,7 +36,6 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
-from consilium.contracts.access.summaries import SUMMARIES
 from consilium.contracts.custody import erasure_restoration, guardian_erasure
 from consilium.contracts.erasure import erasure_types, retention, retention_rules
 from consilium.contracts.kernel import keys
@@ -73,6 +73,8 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
         kept_files: The attached files and results that stay, because another record needs them or may need them. A
             request that names such a part erases it.
         unread_records: The records whose files may remain, because the record or the file could not be read.
+        may_return: The lasting facts, such as allergies, that can return if their sender states them again.
+        summary_holders: The institutions whose emergency summary stays, and may mention what was erased.
     """
 
     linked_accounts: tuple[bytes, ...] | None = None
@@ -81,6 +83,8 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
     erased_parts: tuple[bytes, ...] = ()
     kept_files: tuple[bytes, ...] = ()
     unread_records: tuple[bytes, ...] = ()
+    may_return: tuple[bytes, ...] = ()
+    summary_holders: tuple[bytes, ...] = ()
 
 
 async def request(
@@ -167,6 +171,10 @@ async def request(
         result.erased_parts = tuple(sorted(plan.selection.taken - plan.family.versions))
         result.kept_files = tuple(sorted(plan.selection.left - later_ids))
         result.unread_records = tuple(sorted(plan.selection.unread))
+        result.may_return, result.summary_holders = tuple(plan.may_return), plan.summary_holders
+    elif compartment is not None:
+        with suppress(Refused):  # The erasure is committed.
+            result.summary_holders = tuple(await summary_holders(session, body.patient))
     if person is not None and session.identity not in person.unreached:
         result.linked_accounts = tuple(person.accounts[1:])
     if merges is not None:
@@ -594,6 +602,8 @@ async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
 async def remaining(session: Session, erasure: bytes) -> dict[bytes, bytes | None]:
     """Return the parts that an executed erasure has left. The patient erases them by repeating the request.
 
+    If its pending erasure has the basis `follow_ups.SUSPECTED`, a record only may be a part, and waits for her choice.
+
     Args:
         erasure: The erasure's id.
 
@@ -601,21 +611,6 @@ async def remaining(session: Session, erasure: bytes) -> dict[bytes, bytes | Non
         Each part's id, with the id of the pending erasure that will erase it, or with None if there is none yet.
     """
     return await CertifiedState(session.rpc).judge(partial(follow_ups.remaining_parts, erasure_id=erasure))
-
-
-async def summary_holders(session: Session, patient: bytes) -> list[bytes]:
-    """Return the institutions that store an emergency summary, which an erasure of single records does not change.
-
-    Args:
-        patient: The patient's id.
-
-    Returns:
-        The institutions' ids.
-    """
-    members = [
-        bytes.fromhex(validator["institution"]) for validator in (await session.rpc.status())["validators"]
-    ]
-    return [member for member in members if await session.state(SUMMARIES, patient, member) is not None]
 
 
 async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, erasure_types.Erasure]]:

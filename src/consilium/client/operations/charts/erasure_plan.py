@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from consilium.client import follow_ups
 from consilium.client.certified_state import CertifiedState
@@ -12,10 +12,21 @@ from consilium.client.operations.charts.family import Family, Selection, batches
 from consilium.client.operations.charts.parts import family_of
 from consilium.client.operations.network.history import events_of, records_of
 from consilium.client.session import Session
+from consilium.contracts.access.summaries import SUMMARIES
 from consilium.contracts.erasure.erasure_types import CARRIED, RECORDS_PER_ERASURE_MAX, Erased
 from consilium.contracts.records.records import RECORDS
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
+
+_RESTATED_TYPES: Final = (
+    "AllergyIntolerance",
+    "Condition",
+    "Coverage",
+    "Immunization",
+    "MedicationStatement",
+    "Procedure",
+)
+"""The types of the lasting facts that senders repeat, for example with each admission."""
 
 
 class ErasurePlan(NamedTuple):
@@ -29,6 +40,7 @@ class ErasurePlan(NamedTuple):
         files: The records of each follow-up. A request that must wait has one for each file, because a new record may
             need that file before the wait ends.
         coverage: Whether the requests certainly name every part.
+        summary_holders: The institutions whose emergency summary stays, and may mention the records.
     """
 
     family: Family
@@ -37,6 +49,17 @@ class ErasurePlan(NamedTuple):
     further: list[list[bytes]]
     files: list[list[bytes]]
     coverage: follow_ups.Coverage
+    summary_holders: tuple[bytes, ...] = ()
+
+    @property
+    def may_return(self) -> list[bytes]:
+        """The lasting facts, such as allergies, that can return if their sender states them again."""
+        chart = self.family.chart
+        return sorted(
+            record_id
+            for record_id in self.selection.taken
+            if chart.type_of(record_id) in _RESTATED_TYPES and chart.lines[record_id].later is None
+        )
 
 
 async def plan_erasure(
@@ -88,7 +111,29 @@ async def plan_erasure(
         further,
         files,
         "all-parts" if is_checked else "known-parts",
+        () if keeps_binaries else tuple(await summary_holders(session, patient)),
     )
+
+
+async def summary_holders(
+    session: Session, patient: bytes, placed_until_ms: int | None = None
+) -> list[bytes]:
+    """Return the institutions that store an emergency summary, which an erasure of single records does not change.
+
+    Args:
+        patient: The patient's id.
+        placed_until_ms: If given, a newer summary does not count. Pass an erasure's `carried_out_ms`.
+
+    Returns:
+        The institutions' ids.
+    """
+    validators = (await session.rpc.status())["validators"]
+    return [
+        member
+        for member in dict.fromkeys(bytes.fromhex(validator["institution"]) for validator in validators)
+        if (summary := await session.state(SUMMARIES, patient, member)) is not None
+        and (placed_until_ms is None or summary.placed_ms <= placed_until_ms)
+    ]
 
 
 async def originals_outside(session: Session, compartment: bytes, epoch: int) -> list[list[bytes]]:

@@ -29,16 +29,17 @@ class Rules(NamedTuple):
     files: Rule
     content: Rule
     originals: Rule
+    specimens: Rule
 
 
 PARTS_BY_ACTION: Final[Mapping[Action, Rules]] = {
-    "erase": Rules("unshared", "unshared", "unshared", "own"),
-    "withhold": Rules("all", "all", "all", "all"),
-    "relabel": Rules("own", "own", "own", "own"),
-    "move": Rules("own", "own", "own", "unshared"),
-    "export": Rules("own", "own", "own", "unshared"),
+    "erase": Rules("unshared", "unshared", "unshared", "own", "unshared"),
+    "withhold": Rules("all", "all", "all", "all", "all"),
+    "relabel": Rules("own", "own", "own", "own", "own"),
+    "move": Rules("own", "own", "own", "unshared", "unshared"),
+    "export": Rules("own", "own", "own", "unshared", "own"),
     # The copy or correction that replaces a record still needs its results, files and original.
-    "replace": Rules("none", "none", "unshared", "none"),
+    "replace": Rules("none", "none", "unshared", "none", "none"),
 }
 CONTEXT_TYPES: Final = (
     *("Coverage", "Device", "Encounter", "Location", "Medication", "Organization", "Patient"),
@@ -80,7 +81,7 @@ class Family:
 
     Attributes:
         versions: The named records with their earlier and later versions.
-        results: The results of a report, and the members of a panel.
+        results: The results of a report, the members of a panel, and their specimens.
         files: The Binaries that attachments name.
         content: The listings, and the content records that hold a study's images or a large file's bytes.
         originals: The HL7 v2 messages, C-CDA documents and uploaded health cards that contain any of these records.
@@ -117,9 +118,10 @@ class Family:
         rules = PARTS_BY_ACTION["withhold"]
         member_ids, parts = self._reach(rules, ())
         self.versions = chart.living_ids & self._named_ids
-        self.results, self.files, content_ids, self.originals = (
+        result_ids, self.files, content_ids, self.originals, specimen_ids = (
             self._living([part for part in parts if part.kind == kind]) for kind in Rules._fields
         )
+        self.results = result_ids | specimen_ids
         self.content = content_ids | self._listings(member_ids)
         self.shared = self._sharers(parts, member_ids)
 
@@ -158,7 +160,8 @@ class Family:
                 is_own = part_ids == chart.by_author_of(
                     record_id, chart.versions([min(part_ids)]) - self._unread_ids
                 )
-                self._parts[record_id].append(_Part(kind, frozenset(part_ids), is_own))
+                part_kind = "specimens" if chart.type_of(min(part_ids)) == "Specimen" else kind
+                self._parts[record_id].append(_Part(part_kind, frozenset(part_ids), is_own))
         converted_ids = chart.uploaded_with(record_id)
         if record_id in self._named_ids:  # The patient uploaded the card and its doses together.
             self._parts[record_id] += (_Part("results", frozenset([dose_id])) for dose_id in converted_ids)
@@ -217,7 +220,7 @@ class Family:
             return False
         if not part.is_own or self._sharers([part], taken_ids):
             return True
-        return part.kind in ("results", "files") and any(
+        return part.kind in ("results", "files", "specimens") and any(
             self._could_need(unread_id, part) for unread_id in self._unread_ids - taken_ids
         )
 

@@ -15,9 +15,10 @@ from __future__ import annotations
 
 import json
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,12 +27,15 @@ from consilium.client.content_ids import content_ids_in, move_erasure_id, with_c
 from consilium.client.crypto import records as sealing
 from consilium.client.crypto.envelope import Context, HeaderFields, verify_anchor
 from consilium.client.documents import part2_notice
+from consilium.client.documents.listings import parse_object
+from consilium.client.follow_ups import with_coverage
 from consilium.client.linking.accounts import as_patient
 from consilium.client.operations.charts import access as reading, erasure as erasing, files
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.charts.parts import family_of
 from consilium.client.operations.charts.record_links import links_of
 from consilium.client.operations.records import contents, records as recording, writing
+from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.readers import ReadBy as ReadBy, readers_of
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
@@ -45,6 +49,7 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
+from consilium.formats.dicom.layout import batches_of
 from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
@@ -65,8 +70,8 @@ class Moved:
     `erasure` is the verdict on the old record. It is `pending` if only the author requested it: the patient can
     contest it until `due_ms`, and only she and the author can read the old record. Repeating the move after that
     time, or at any time with the patient's wallet, carries out the erasure. `read_by` lists who was allowed to
-    read the old record, oldest first. `left` lists the parts that stayed where they were, such as an HL7 v2 message
-    that also has other results. Only the call that makes the copy finds them.
+    read the old record, oldest first. `left` lists the parts that stayed where they were, such as a specimen
+    that other results need. A call finds them only while the old record exists.
     """
 
     old: bytes
@@ -103,7 +108,8 @@ async def move(
     """Re-encrypt a record to other categories or another account, and erase the original with its earlier versions.
 
     Its own results and files follow it to another account, or from the general category to a sensitive one.
-    With both wallets, so does an HL7 v2 or C-CDA original that has no other record.
+    With both wallets, so does an HL7 v2 or C-CDA original that has no other record. Any other original that contains
+    the record is erased from the wrong chart without a copy. A study's copied files name only the new account.
     Calling it again resumes after an interruption. A record that has been corrected cannot be moved.
 
     Args:
@@ -169,17 +175,27 @@ async def move(
         if target_compartments == _all_compartments(original.record):
             raise Refused("records.same_place", record.hex())
         await _require_no_hold(session, original)
+    elif _all_compartments(replacement) != target_compartments:
+        raise Refused(
+            "records.moved_already",
+            f"this record was already moved to record {new_id.hex()}; move that one instead",
+        )
+    is_relabelled = target_patient == original.patient
+    if not original.is_erased:
         decrypted_record = await _open(session, original, wallet, custodians)
-        is_relabelled = target_patient == original.patient
         has_wallets = wallet is not None and isinstance(to, Wallet)
-        part_ids, left_ids = await _parts_to_move(
+        part_ids, left_ids, withdrawn_ids = await _parts_to_move(
             session, original, decrypted_record, wallet, codes if is_relabelled else None, has_wallets
         )
+        for withdrawn_id in withdrawn_ids:
+            if (await withdraw(session, withdrawn_id, wallet)).outcome not in ("pending", "carried-out"):
+                left_ids.append(withdrawn_id)
         for part_id in part_ids:
             part_classes = codes if is_relabelled else None
             await move(
                 session, part_id, part_classes, wallet=wallet, to=to, custodians=custodians, vaults=vaults
             )
+    if replacement is None:
         now_ms = await session.tip_ms()
         original_reference = (
             (RECORD_SYSTEM, record)
@@ -193,8 +209,14 @@ async def move(
             await writing.invite(as_patient(session, target_wallet), session.identity)
         payload, copy_ids = decrypted_record.payload, {}
         header = part2_notice.labelled(decrypted_record.header.fields, codes)
+        open_copy = partial(
+            _content_copy, session, original, header=header, wallet=wallet, custodians=custodians
+        )
+        renamer = ImageRenamer(target_patient, open_copy)
+        if header.resource_type == "ImagingStudy" and not is_relabelled:
+            await renamer.prepare(batches_of(parse_object(payload)))
         for content_id in content_ids_in(payload):
-            copy = await _content_copy(session, original, content_id, header, wallet, custodians)
+            copy = renamer.renamed(content_id, await open_copy(content_id))
             place = await recording.place_for(session, target_patient, codes, target_class_map)
             await contents.store_contents(session, place, [copy], Path(tempfile.gettempdir()))
             copy_ids[content_id] = copy.record_id
@@ -215,15 +237,25 @@ async def move(
             # Certified state lags by one block, so an earlier call may have just anchored the record.
             if refusal.code != "records.id_taken":
                 raise
-    elif _all_compartments(replacement) != target_compartments:
-        raise Refused(
-            "records.moved_already",
-            f"this record was already moved to record {new_id.hex()}; move that one instead",
-        )
     erasure_verdict = await _erase(session, original, wallet)
     return Moved(
         record, new_id, target_patient, erasure_verdict, await read_by(session, record), tuple(left_ids)
     )
+
+
+async def withdraw(
+    session: Session, record: bytes, wallet: Wallet | None = None
+) -> erasure_types.ErasureVerdict:
+    """Erase a record as a move does, but without a copy. Other institutions lose it while the erasure waits.
+
+    Args:
+        record: The record's id.
+        wallet: The patient's wallet, which makes the erasure immediate. Without it, repeat the call after `due_ms`.
+
+    Returns:
+        The erasure's verdict.
+    """
+    return await _erase(session, await _load_original(session, record), wallet)
 
 
 def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
@@ -317,9 +349,10 @@ async def _parts_to_move(
     wallet: Wallet | None,
     new_classes: Sequence[int] | None,
     has_wallets: bool,
-) -> tuple[list[bytes], list[bytes]]:
-    """Return the parts that follow a record, and those that stay. Without `new_classes`, it moves to another account.
+) -> tuple[list[bytes], list[bytes], list[bytes]]:
+    """Return the parts that follow a record, those that stay, and the originals that must leave without a copy.
 
+    Without `new_classes`, the record moves to another account.
     A part keeps its category if it is sensitive already, so no move lowers a part's protection. An original is
     restricted, so moving it needs the wallets of both accounts.
     """
@@ -327,7 +360,7 @@ async def _parts_to_move(
     if new_classes is not None and (
         set(new_classes) == {GENERAL} or not (links.results or links.attachments)
     ):
-        return [], []
+        return [], [], []
     reader = (
         session
         if wallet is None or original.record.author == session.identity
@@ -353,10 +386,14 @@ async def _parts_to_move(
         or (chart.lines[part_id].compartment == general_id == original.record.compartment)
     }
     left_ids = (selection.left | family.originals) - moved_ids
-    return (
-        sorted(part_id for part_id in moved_ids if chart.lines[part_id].later is None),
-        sorted(part_id for part_id in left_ids if chart.lines[part_id].later is None),
-    )
+    withdrawn_ids = left_ids & family.originals if new_classes is None else frozenset()
+
+    def current(part_ids: Collection[bytes]) -> list[bytes]:
+        """Put originals first, because a result that moved before its original would withdraw it."""
+        current_ids = (part_id for part_id in part_ids if chart.lines[part_id].later is None)
+        return sorted(current_ids, key=lambda part_id: (part_id not in family.originals, part_id))
+
+    return current(moved_ids), current(left_ids - withdrawn_ids), current(withdrawn_ids)
 
 
 def _all_compartments(record: records.Record) -> set[bytes]:
@@ -461,6 +498,9 @@ async def _erase(
     requester = session if wallet is None else as_patient(session, wallet)
     erasure_id = own_id(requester.wallet, "erasure of a moved record", original.identifier)
     erasure = await session.state(erasure_types.ERASURES, erasure_id)
+    if erasure is None:  # Only an earlier release uses the id without a checksum.
+        erasure_id = with_coverage(erasure_id, "all-parts")
+        erasure = await session.state(erasure_types.ERASURES, erasure_id)
     if (
         erasure is None and wallet is None
     ):  # Under this id, custodians refuse the record while its erasure waits.

@@ -22,6 +22,12 @@ from consilium.client.operations.network.history import RecordLine
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
 _NARRATIVE_URL: Final = re.compile(r"""(?:src|href)=["']([^"']+)""")
+_MEMBER_ELEMENTS: Final = {
+    "DiagnosticReport": ("result", "media", "specimen"),
+    "Observation": ("hasMember", "specimen"),
+    "ServiceRequest": ("specimen",),
+    "Specimen": ("parent",),
+}
 _LEDGER_ID: Final = re.compile(r"[A-Za-z]/([0-9a-f]{32})$")
 
 
@@ -31,7 +37,7 @@ class Links(NamedTuple):
     Attributes:
         attachments: The URLs of its attached files.
         mentions: The URLs of the files that it only shows or refers to.
-        results: The references to a report's results and a panel's members.
+        results: The references to a report's results, a panel's members and their specimens.
         converted: The references to the records that were converted from an original.
     """
 
@@ -55,13 +61,12 @@ def links_of(header: HeaderFields, payload: bytes) -> Links:
         resource.get("content"), "title"
     )
     only_logs = is_original or header.resource_type in ("AuditEvent", "Provenance")
-    members = [resource.get(name) for name in ("result", "hasMember", "media")]
-    has_members = header.resource_type in ("DiagnosticReport", "Observation")
+    members = [resource.get(name) for name in _MEMBER_ELEMENTS.get(header.resource_type, ())]
     return Links(
         header,
         set(filter(_FILE_URL.fullmatch, _unversioned(_texts(resource, "url")))),
         () if only_logs else set(filter(_FILE_URL.fullmatch, _unversioned(urls))),
-        _unversioned(_texts(members, "reference")) if has_members else (),
+        _unversioned(_texts(members, "reference")),
         _unversioned(_texts(resource.get("context"), "reference")) if is_original else (),
         content_ids_in(payload),
     )

@@ -1,0 +1,62 @@
+"""A renamed file keeps its size and all other attributes, as pydicom reads them."""
+
+import io
+
+import pydicom
+import pytest
+from pydicom import uid
+
+from consilium.formats.dicom.renaming import patient_patches
+from consilium.testkit.synthetic.studies import generate_study
+
+ACCOUNT = "0123456789abcdef" * 2
+SYNTAXES = (
+    uid.ImplicitVRLittleEndian,
+    uid.ExplicitVRLittleEndian,
+    uid.ExplicitVRBigEndian,
+    uid.DeflatedExplicitVRLittleEndian,
+)
+
+
+def file_in(syntax, name):
+    """Return a file that has a sequence of undefined length before its patient."""
+    dataset = pydicom.dcmread(io.BytesIO(next(generate_study({"id": "N7"}, 1, 8, PatientName=name))))
+    dataset.ReferencedStudySequence = [nested := pydicom.Dataset()]
+    nested.StudyID = "1"
+    dataset["ReferencedStudySequence"].is_undefined_length = nested.is_undefined_length_sequence_item = True
+    dataset.file_meta.TransferSyntaxUID, file = syntax, io.BytesIO()
+    pydicom.dcmwrite(
+        file,
+        dataset,
+        implicit_vr=syntax.is_implicit_VR,
+        little_endian=syntax.is_little_endian,
+        force_encoding=True,
+    )
+    return file.getvalue()
+
+
+def other_attributes(dataset):
+    return [element for element in dataset if element.tag.group != 0x0010]
+
+
+@pytest.mark.parametrize("syntax", SYNTAXES)
+@pytest.mark.parametrize(
+    "name", ["Udall", "Udall^Nora", "Udall^Nora^Margarethe", "Udall-Winterbottom^Nora^Margarethe^Dr"]
+)
+def test_only_the_patient_changes(syntax, name):
+    original = file_in(syntax, name)
+    renamed = bytearray(original)
+    for offset, replacement in patient_patches(original, syntax, ACCOUNT):
+        if offset < len(original):
+            renamed[offset : offset + len(replacement)] = replacement
+    before, after = (pydicom.dcmread(io.BytesIO(file)) for file in (original, renamed))
+    assert len(renamed) == len(original)
+    assert other_attributes(after) == other_attributes(before)
+    values = {str(element.value) for element in after.group_dataset(0x0010)} - {""}
+    assert values <= {ACCOUNT} if syntax.is_deflated else values == {ACCOUNT}
+
+
+def test_a_file_that_ends_before_its_patient_is_refused():
+    original = file_in(uid.ExplicitVRLittleEndian, "Udall")
+    with pytest.raises(ValueError, match="cannot be followed"):
+        patient_patches(original[: original.index(b"Udall")], uid.ExplicitVRLittleEndian, ACCOUNT)
