@@ -17,11 +17,12 @@ It runs the real classifier on each entry as a separate record. The lists are in
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import os
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -60,6 +61,7 @@ _CONCEPT_OF: Final = {
 }
 
 Row = dict[str, str]
+Letter = Mapping[str, Any]
 
 
 @dataclass
@@ -222,7 +224,7 @@ def missed() -> Iterator[str]:
     yield from ordinary_entries("tuned").others
 
 
-def letter_classes(letter: Mapping[str, Any]) -> tuple[str, ...]:
+def letter_classes(letter: Letter) -> tuple[str, ...]:
     """Classify a letter with `text`, `type`, `department` and `age` as an unlabelled DocumentReference."""
     patient = {"resourceType": "Patient", "birthDate": f"{2025 - int(letter['age'])}-01-01"}
     attachment = {"contentType": "text/plain", "data": base64.b64encode(letter["text"].encode()).decode()}
@@ -237,12 +239,23 @@ def letter_classes(letter: Mapping[str, Any]) -> tuple[str, ...]:
     return classify(resources, network_table().with_screening(True))[1].names
 
 
-def measure_letters(path: Path) -> dict[str, Share]:
-    """Measure the screen on a JSON Lines file of letters. A letter without `categories` is ordinary."""
+def read_letters(path: Path) -> list[Letter]:
+    """Return the letters of a JSON Lines file. A letter without `categories` is ordinary."""
+    return [json.loads(line) for line in filter(str.strip, path.read_text(encoding="utf-8").split("\n"))]
+
+
+def is_held_out(letter: Letter) -> bool:
+    """Return whether a letter belongs to the third that is not used for tuning the screen."""
+    return hashlib.sha256(letter["id"].encode()).digest()[0] % 3 == 0
+
+
+def measure_letters(
+    letters: Path | Iterable[Letter], classes_of: Callable[[Letter], tuple[str, ...]] = letter_classes
+) -> dict[str, Share]:
+    """Measure the screen on some letters, or on those of a file."""
     missed_share, withheld_share, incomplete_share = Share(), Share(), Share()
-    for line in filter(str.strip, path.read_text(encoding="utf-8").split("\n")):
-        letter = json.loads(line)
-        names, expected_names = letter_classes(letter), set(letter["categories"]) - {"general"}
+    for letter in read_letters(letters) if isinstance(letters, Path) else letters:
+        names, expected_names = classes_of(letter), set(letter["categories"]) - {"general"}
         description = f"{letter['id']}: expected {sorted(expected_names)}, found {list(names)}"
         if expected_names:
             missed_share.add(names != ("general",), description)
@@ -256,18 +269,29 @@ def measure_letters(path: Path) -> dict[str, Share]:
     }
 
 
-def letters_report(path: Path, *, lists_errors: bool) -> Iterator[str]:
-    """Yield a line for each error rate of the screen, followed by its letters if `lists_errors` is set."""
-    for name, share in measure_letters(path).items():
-        yield f"{name}: {len(share.others)} of {share.total} ({1 - share.ratio:.1%})"
-        yield from (f"  {description}" for description in share.others if lists_errors)
+def letters_report(
+    letters: list[Letter], classes_of: Callable[[Letter], tuple[str, ...]], *, lists_errors: bool
+) -> Iterator[str]:
+    """Yield the error rates for each language, and for its held-out letters. Only the others are listed as errors."""
+    for language in sorted({letter.get("language", "") for letter in letters}):
+        for part, is_held in (("tuning", False), ("held out", True)):
+            chosen = [
+                letter
+                for letter in letters
+                if letter.get("language", "") == language and is_held_out(letter) == is_held
+            ]
+            for name, share in measure_letters(chosen, classes_of).items():
+                yield f"{language}, {part}, {name}: {len(share.others)} of {share.total} ({1 - share.ratio:.1%})"
+                yield from (
+                    f"  {description}" for description in share.others if lists_errors and not is_held
+                )
 
 
 if __name__ == "__main__":
     folders = [Path(argument) for argument in sys.argv[1:] if argument != "--missed"]
     if folders and all(path.suffix == ".jsonl" for path in folders):
-        for letters_file in folders:
-            print("\n".join(letters_report(letters_file, lists_errors="--missed" in sys.argv)))
+        all_letters = [letter for path in folders for letter in read_letters(path)]
+        print("\n".join(letters_report(all_letters, letter_classes, lists_errors="--missed" in sys.argv)))
     elif folders:
         print(
             "| bundles of | records | classes | allergies in the general class |\n| --- | --- | --- | --- |"

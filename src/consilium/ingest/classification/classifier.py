@@ -34,6 +34,7 @@ from consilium.contracts.kernel.classes import (
 )
 from consilium.formats.clinical.directives import is_directive
 from consilium.formats.fhir.values import parts
+from consilium.ingest.classification.file_text import is_plain
 from consilium.ingest.classification.letters import (
     LetterScreen,
     Screening,
@@ -289,8 +290,9 @@ def _screen_letters(
             categories = screen.origin_categories(letter) | evidence.screening.categories
         elif is_report_text(letter):
             # Neither its visit nor a table of values that looks like no language may hide a laboratory result.
-            categories = screen.screen(letter).categories
-            evidence.screening = Screening(categories)
+            screening = screen.screen(letter)
+            categories = screening.categories
+            evidence.screening = Screening(categories) if is_plain(letter["valueString"]) else screening
         else:  # A report with structured results keeps the rules for laboratory reports, but its files are searched.
             categories = screen.screen_files(letter).categories
         evidence.letter_keywords = categories
@@ -529,8 +531,9 @@ def _by_age(evidence: _Evidence, resource: Mapping[str, Any], table: Table, born
 def _by_free_text(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     resource_type = str(resource.get("resourceType"))
     if evidence.screening is not None:
-        if evidence.screening.unread and not evidence.labelled and not _has_cleared_type(resource, table):
-            evidence.add("free-text", [RESTRICTED], f"not read: {evidence.screening.unread}")
+        unread_part = evidence.screening.unread_with(table.approved_images)
+        if unread_part and not evidence.labelled and not _has_cleared_type(resource, table):
+            evidence.add("free-text", [RESTRICTED], f"not read: {unread_part}")
         return
     if (
         evidence.labelled

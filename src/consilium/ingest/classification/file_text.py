@@ -5,27 +5,39 @@ Every function here blocks, so call it off the event loop.
 
 from __future__ import annotations
 
+import base64
 import codecs
+import hashlib
 import html
 import json
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
-from threading import BoundedSemaphore
+from threading import BoundedSemaphore, Lock
 from typing import Final, NamedTuple
+
+from consilium.formats import file_types
+from consilium.runtime.cache import BoundedCache
 
 MARKUP_BYTES_MAX: Final = 2 * 1024**2
 PDF_BYTES_MAX: Final = 16 * 1024**2
 TEXT_CHARS_MAX: Final = 200_000
 READER_TIMEOUT_S: Final = 30
 READERS_MAX: Final = 2
+TEXTS_CACHED_MAX: Final = 32
 TOO_LONG: Final = "text beyond the size limit"
+IMAGE: Final = "an image or a scanned page"
+BUSY: Final = "a file that this machine was too busy to read"
+"""The unread part of a file whose reading may succeed later."""
 
 _reader_slots: Final = BoundedSemaphore(READERS_MAX)
 _CHARSET: Final = re.compile(r"charset=\"?([\w-]{1,40})", re.IGNORECASE)
 _MARKUP_TYPE: Final = re.compile(r"(text|application)/([\w.+-]*xml|html)\b")
-_MARKUP_START: Final = re.compile(r"\s*<(\?xml|!doctype|html|body|div|p\b|ClinicalDocument)", re.IGNORECASE)
+_UNDECLARED_TYPES: Final = ("", "application/octet-stream", "application/msword", file_types.RTF)
+_SPACED_LETTERS: Final = re.compile(r"(?<!\S)(?:[^\W\d_] ){2,}[^\W\d_](?![^\W_])")
+_SPACED_WORD_CHARS_MAX: Final = 24
 _TAG: Final = re.compile(r"</?(?:[\w-]++:)?([A-Za-z][\w-]*+)([^<>]*+)>")
 _ATTRIBUTE_TEXT: Final = re.compile(r"\b(?:alt|title|displayName|value)=(?:\"([^\"]*)\"|'([^']*)')")
 _INLINE_TAGS: Final = frozenset(
@@ -47,31 +59,93 @@ _ENCODED_TEXT: Final = re.compile(
 
 
 class FileText(NamedTuple):
-    """A file's text. `unread` describes a part that could not be read, and is empty if there is none."""
+    """A file's text, and a description of a part that could not be read, which is empty if there is none.
+
+    `images` has the SHA-256 hash of each image that may hold text. An institution can approve its logos by them.
+    """
 
     text: str
     unread: str = ""
+    images: tuple[str, ...] = ()
+
+
+_texts_by_digest: Final[BoundedCache[bytes, FileText]] = BoundedCache(TEXTS_CACHED_MAX)
+"""The texts of recent files, because a conversion and each classification read them."""
+_cache_lock: Final = Lock()
 
 
 def read_file(content_type: str, content: bytes) -> FileText:
     """Return a file's text. The content decides between the formats, because senders often declare the wrong one."""
-    if b"%PDF-" in content[:1024]:
+    declared_type, media_type = content_type.strip().lower(), file_types.media_type_of(content)
+    if media_type in (file_types.PDF, file_types.RTF):
         file_text = _read_isolated(content)
+    elif media_type.startswith("image/"):
+        file_text = FileText("", images=(hashlib.sha256(content).hexdigest(),))
     elif len(content) > MARKUP_BYTES_MAX:
         file_text = FileText("", TOO_LONG)
-    elif content.lstrip().startswith(b"{\\rtf"):
-        file_text = _read_isolated(content)
-    elif (media_type := content_type.strip().lower()).startswith("text/") or _MARKUP_TYPE.match(media_type):
-        text = _decode(content, content_type)
-        is_markup = _MARKUP_TYPE.match(media_type) or _MARKUP_START.match(text)
-        file_text = read_markup(text) if is_markup else FileText(text)
+    elif media_type or _MARKUP_TYPE.match(declared_type):
+        file_text = read_markup(_decode(content, content_type))
+    elif declared_type.startswith("text/") or (declared_type in _UNDECLARED_TYPES and b"\0" not in content):
+        return read_text(_decode(content, content_type))
     else:
         file_text = FileText("", f"a file of type {content_type or 'unknown'}")
+    return _checked(file_text)
+
+
+def read_text(text: str) -> FileText:
+    """Return the text of a field that may hold RTF, HTML or a file in Base64 instead of plain text."""
+    if file_types.is_encoded_file(text):
+        try:
+            return read_file("", base64.b64decode(text + "=="))
+        except ValueError:
+            return FileText("", "a damaged file")
+    if file_types.RTF_START in text:
+        return _checked(_read_isolated(file_types.rtf_bytes(f"{{\\rtf1}}{text}")))
+    return _checked(read_markup(text) if _is_markup(text) else FileText(text))
+
+
+def is_plain(text: str) -> bool:
+    """Return whether a text field holds neither markup nor an encoded file."""
+    return not (file_types.RTF_START in text or _is_markup(text) or file_types.is_encoded_file(text))
+
+
+def plain_text(text: str) -> str:
+    """Return a text field without its RTF or HTML markup. A field that cannot be read whole stays as it is."""
+    if is_plain(text):
+        return text
+    file_text = read_text(text)
+    if file_text.unread or file_text.images or file_types.is_encoded_file(text):
+        return text
+    if file_types.RTF_START in text:
+        return re.sub(r"\n\s*\n", "\n\n", file_text.text).strip()
+    body = _TAG.sub(lambda tag: "" if tag[1].lower() in _INLINE_TAGS else "\n", _STYLE_SHEET.sub("", text))
+    return re.sub(r"\s*\n\s*", "\n", html.unescape(re.sub(r"<[!?][^<>]*>", "", body))).strip()
+
+
+def _is_markup(text: str) -> bool:
+    head = text[: file_types.HEAD_BYTES]
+    return head.lstrip().startswith("<") and bool(file_types.media_type_of(head.encode(errors="replace")))
+
+
+def _checked(file_text: FileText) -> FileText:
+    """Join widely spaced letters, and report text that is too long or cannot be searched."""
+    text, unread_part = file_text.text[:TEXT_CHARS_MAX], file_text.unread
+    spaced_words = [letters.replace(" ", "") for letters in _SPACED_LETTERS.findall(text)]
     if len(file_text.text) > TEXT_CHARS_MAX:
-        return FileText(file_text.text[:TEXT_CHARS_MAX], TOO_LONG)
-    if not file_text.unread and _ENCODED_TEXT.search(file_text.text):
-        return FileText(file_text.text, "encoded or damaged text")
-    return file_text
+        unread_part = TOO_LONG
+    elif _ENCODED_TEXT.search(text) or any(len(word) > _SPACED_WORD_CHARS_MAX for word in spaced_words):
+        unread_part = unread_part or "encoded or damaged text"
+    return file_text._replace(text=text, unread=unread_part)
+
+
+def with_spaced_words(text: str) -> str:
+    """Return a text that is followed by each line with widely spaced letters, in which those letters are joined."""
+    joined_lines = (
+        _SPACED_LETTERS.sub(lambda letters: letters[0].replace(" ", ""), line)
+        for line in text.splitlines()
+        if _SPACED_LETTERS.search(line)
+    )
+    return "\n\n".join((text, *joined_lines))
 
 
 def read_markup(markup: str) -> FileText:
@@ -118,6 +192,10 @@ def _read_isolated(content: bytes) -> FileText:
     """Read a PDF or RTF file in a process of its own, because a small file can take hours or gigabytes to parse."""
     if len(content) > PDF_BYTES_MAX:
         return FileText("", TOO_LONG)
+    digest = hashlib.sha256(content).digest()
+    with _cache_lock:
+        if (file_text := _texts_by_digest.get(digest)) is not None:
+            return file_text
     command = [sys.executable, "-P", str(Path(__file__).with_name("isolated_reader.py"))]
     try:
         with _reader_slots:
@@ -127,8 +205,18 @@ def _read_isolated(content: bytes) -> FileText:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
                 timeout=READER_TIMEOUT_S,
-                check=True,
+                check=False,
             )
-    except (subprocess.SubprocessError, OSError):
+    except (subprocess.TimeoutExpired, OSError):
+        return FileText("", BUSY)
+    if (
+        process.returncode == -signal.SIGKILL
+    ):  # The system was short of memory. The reader's own limits end it earlier.
+        return FileText("", BUSY)
+    if process.returncode:
         return FileText("", "a file that is damaged, encrypted or too complex")
-    return FileText(**json.loads(process.stdout))
+    text, unread_part, image_hashes = json.loads(process.stdout)
+    file_text = FileText(text[: TEXT_CHARS_MAX + 1], unread_part, tuple(image_hashes))
+    with _cache_lock:
+        _texts_by_digest[digest] = file_text
+    return file_text

@@ -1,11 +1,13 @@
 """Extract the text of one PDF or RTF file. `file_text` runs this module as a program, to limit its resources.
 
-The program reads the file from standard input, and writes a JSON object with `text` and `unread` to standard output.
+The program reads the file from standard input, and writes the fields of a `FileText` to standard output as JSON.
 It imports nothing from Consilium, which keeps its start short.
 """
 
 from __future__ import annotations
 
+import codecs
+import hashlib
 import io
 import json
 import logging
@@ -20,13 +22,15 @@ from typing import Any, Final
 
 from pypdf import PageObject, PdfReader, Transformation
 from pypdf.generic import DictionaryObject, IndirectObject
-from striprtf.striprtf import rtf_to_text
+from striprtf.striprtf import destinations, rtf_to_text
 
 MEMORY_BYTES_MAX: Final = 512 * 1024**2
 CPU_S_MAX: Final = 10
 PAGES_MAX: Final = 100
 CURVES_MAX: Final = 200
 """A page with more curves has a drawing, or text that was converted to outlines."""
+BLANK_PAGE_SHAPES_MAX: Final = 20
+"""A page without text that has more lines and rectangles is a drawing."""
 HEADER_SHARE: Final = 1 / 6
 FOOTER_SHARE: Final = 1 / 10
 """The parts of a page's height in which an image counts as a letterhead's logo."""
@@ -36,48 +40,118 @@ _IMAGE: Final = "an image or a scanned page"
 _TEXT_KEYS: Final = ("/Contents", "/RC", "/V", "/Title", "/Subject", "/Keywords", "/Alt", "/ActualText")
 """The keys that hold the text of comments, form fields, bookmarks and the document's properties."""
 _WARNINGS_MAX: Final = 1_000
-_RTF_EMBEDDED: Final = re.compile(r"\\(pict|object|objdata|bin\d)")
-_RTF_SKIPPED_TEXT: Final = re.compile(
-    r"(?:\\\*\s*)?\\(?:header[lrf]?|footer[lrf]?|footnote|annotation|shp|shpinst|shptxt|do|dptxbxtext"
-    r"|info|title|subject|keywords|comment|doccomm)(?![a-z])"
+_RTF_EMBEDDED: Final = re.compile(r"\\(object|objdata|bin\d)|INCLUDE(PICTURE|TEXT)")
+_RTF_WITHOUT_TEXT: Final = frozenset(
+    """
+    author operator manager atnauthor atnid atndate atnicn atnparent atnref atntime atrfend atrfstart revtbl
+    creatim revtim printim buptim generator template rsidtbl password passwordhash protusertbl protstart protend
+    fonttbl falt fname panose fontemb fontfile colortbl stylesheet latentstyles lsdlockedexcept defchp defpap
+    listtable listoverridetable pn pnseclvl pgptbl pgdsctbl themedata colorschememapping datastore xmlnstbl
+    mmathPr wgrffmtfilter fchars lchars nesttableprops oldcprops oldpprops oldsprops oldtprops expandedcolortbl
+    bkmkstart bkmkend datafield ffname ffformat ffentrymcr ffexitmcr sn propname pict picprop blipuid
+    """.split()  # noqa: SIM905
 )
-"""The parts of an RTF file that hold text, but that striprtf would skip."""
+"""The destinations that hold only formatting, times and people's names. Every other destination is read as text."""
+_RTF_TOKEN: Final = re.compile(r"(\\\*\s*)?\\([a-zA-Z]+)(-?\d+)?|\\.", re.DOTALL)
+_RTF_BRACE: Final = re.compile(r"\\pict(?![a-z])|\\.|[{}]", re.DOTALL)
+_RTF_NUMERIC_PROPERTY: Final = re.compile(r"\{\\sv -?\d*\}")
+_RTF_PICTURE_MARKUP: Final = re.compile(r"\{[^{}]*\}|\\[a-z]+-?\d*|\s")
 
 
-def read_rtf(source: str) -> tuple[str, str]:
-    """Return an RTF file's text and unread part, like `read_pdf`."""
-    text = rtf_to_text(_RTF_SKIPPED_TEXT.sub(r"\\par", source), errors="replace")  # type: ignore[no-untyped-call]
-    if _RTF_EMBEDDED.search(source):
-        return text, "an image or an embedded file"
-    braces = re.sub(r"\\.|[^{}\\]+", "", source, flags=re.DOTALL)
-    return text, "" if braces.count("{") == braces.count("}") else "a damaged part"
+def read_rtf(source: str) -> tuple[str, str, list[str]]:
+    """Return the result of `read_pdf` for one or more RTF documents, and the plain text between them."""
+    texts, image_hashes, position = [], [], 0
+    unread_part = "an image or an embedded file" if _RTF_EMBEDDED.search(source) else ""
+    while (start := source.find("{\\rtf", position)) >= 0:
+        end, pictures = _rtf_document(source, start)
+        document = _RTF_TOKEN.sub(_readable_destination, _RTF_NUMERIC_PROPERTY.sub("", source[start:end]))
+        between = source[position:start]
+        texts += _rtf_text(f"{{\\rtf1 {between}}}") if "\\" in between else between, _rtf_text(document)
+        image_hashes += map(_picture_hash, pictures)
+        if end is None:
+            return "\n".join(texts), "a damaged part", image_hashes
+        position = end
+    rest = source[position:]
+    texts.append(_rtf_text(f"{{\\rtf1 {rest}}}") if "\\" in rest else rest.rstrip("\0"))
+    return "\n".join(texts), unread_part or ("a damaged part" if "}" in texts[-1] else ""), image_hashes
 
 
-def read_pdf(content: bytes) -> tuple[str, str]:
-    """Return a PDF file's text, and a description of a part that could not be read, which is empty if there is none."""
+def _rtf_text(document: str) -> str:
+    return str(rtf_to_text(document, errors="replace"))  # type: ignore[no-untyped-call]
+
+
+def _readable_destination(token: re.Match[str]) -> str:
+    """Replace the start of a destination that striprtf would skip, unless it holds no text."""
+    is_skipped = token[1] or token[2] in destinations
+    return r"\par " if is_skipped and token[2] not in _RTF_WITHOUT_TEXT else token[0]
+
+
+def _rtf_document(source: str, start: int) -> tuple[int | None, list[str]]:
+    """Return the end of the document that begins at `start`, or None if it has none, and its pictures."""
+    pictures: list[str] = []
+    picture_starts: list[int | None] = []
+    for token in _RTF_BRACE.finditer(source, start):
+        if token[0] == "{":
+            picture_starts.append(None)
+        elif token[0] == r"\pict":
+            picture_starts[-1] = token.start()
+        elif token[0] == "}":
+            if (picture_start := picture_starts.pop()) is not None:
+                pictures.append(source[picture_start : token.start()])
+            if not picture_starts:
+                return token.end(), pictures
+    return None, pictures
+
+
+def _picture_hash(picture: str) -> str:
+    digits = _RTF_PICTURE_MARKUP.sub("", picture[picture.rfind("}") + 1 :])
+    try:
+        return hashlib.sha256(bytes.fromhex(digits)).hexdigest()
+    except ValueError:
+        return hashlib.sha256(picture.encode(errors="replace")).hexdigest()
+
+
+def read_pdf(content: bytes) -> tuple[str, str, list[str]]:
+    """Return a PDF file's text, a description of an unread part, and the hashes of the images outside its margins."""
     reader = PdfReader(io.BytesIO(content))
     if len(reader.pages) > PAGES_MAX:
-        return "", f"a PDF file with more than {PAGES_MAX} pages"
+        return "", f"a PDF file with more than {PAGES_MAX} pages", []
     texts, unread_parts = [], []
-    logos: list[Any] = []
+    logo_ids: set[int] = set()
+    content_ids: set[int] = set()
     for page in reader.pages:
         page_text, unread_part = _read_page(page)
         for image, is_in_margin in _drawn_images(page):
-            if not is_in_margin:
-                unread_parts.append(_IMAGE)
-            elif len(page_text.strip()) >= LETTERHEAD_PAGE_CHARS_MIN:
-                logos += [image, *(image[key] for key in ("/SMask", "/Mask") if key in image)]
+            is_logo = is_in_margin and len(page_text.strip()) >= LETTERHEAD_PAGE_CHARS_MIN
+            (logo_ids if is_logo else content_ids).add(id(image))
         texts.append(page_text)
         unread_parts.append(unread_part)
-    logo_ids = set(map(id, logos))
+    is_blank, images = not "".join(texts).strip(), []
     for dictionary in _dictionaries(reader):
-        if dictionary.get("/Subtype") == "/Image" and id(dictionary) not in logo_ids:
-            unread_parts.append(_IMAGE)
+        if dictionary.get("/Subtype") == "/Image":
+            images.append(dictionary)
         if "/EF" in dictionary or "/XFA" in dictionary or dictionary.get("/Subtype") in ("/Ink", "/Stamp"):
             unread_parts.append("an embedded file, form or drawing")
         values = (dictionary[key] for key in _TEXT_KEYS if key in dictionary)
         texts += [value for value in values if isinstance(value, str)]
-    return "\n\n".join(texts), next(filter(None, unread_parts), "")
+    skipped_ids = logo_ids.union(id(mask) for image in images for mask in _masks(image)) - content_ids
+    image_hashes = [_image_hash(image) for image in images if id(image) not in skipped_ids]
+    if is_blank and not image_hashes:
+        unread_parts.append("a drawing or a page without text")
+    return "\n\n".join(texts), next(filter(None, unread_parts), ""), image_hashes
+
+
+def _masks(image: Any) -> list[Any]:
+    return [
+        image[key]
+        for key in ("/SMask", "/Mask")
+        if isinstance(image.get(key) and image[key], DictionaryObject)
+    ]
+
+
+def _image_hash(image: Any) -> str:
+    """Hash an image and its masks as they are stored, because decoding them could take much memory."""
+    return hashlib.sha256(b"".join(stream._data for stream in (image, *_masks(image)))).hexdigest()
 
 
 def _read_page(page: PageObject) -> tuple[str, str]:
@@ -85,7 +159,11 @@ def _read_page(page: PageObject) -> tuple[str, str]:
     text = page.extract_text(visitor_operand_before=lambda operator, *_: operators.update([operator]))
     if operators[b"INLINE IMAGE"]:
         return text, _IMAGE
-    if operators[b"c"] > CURVES_MAX or (operators and not text.strip()):
+    shape_count = sum(operators[name] for name in (b"c", b"v", b"y", b"l", b"re"))
+    has_marks = shape_count > BLANK_PAGE_SHAPES_MAX or any(
+        operators[name] for name in (b"Tj", b"TJ", b"'", b'"')
+    )
+    if operators[b"c"] > CURVES_MAX or (has_marks and not text):
         return text, "a drawing or a page without text"
     return text, ""
 
@@ -133,18 +211,22 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would contain the letter.
     for limit, value in ((resource.RLIMIT_AS, MEMORY_BYTES_MAX), (resource.RLIMIT_CPU, CPU_S_MAX)):
         with suppress(ValueError):  # The inherited limit is lower, or the system does not have this one.
-            resource.setrlimit(limit, (value, value))
+            resource.setrlimit(limit, (value, value + 1))  # The soft limit's signal shows the cause.
     # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
     warnings = BufferingHandler(_WARNINGS_MAX)
     warnings.flush = lambda: None  # type: ignore[method-assign]
     for name in ("pypdf._page", "pypdf._cmap", "pypdf.filters"):
         logging.getLogger(name).addHandler(warnings)
     content = sys.stdin.buffer.read()
-    is_rtf = content.lstrip().startswith(b"{\\rtf")
-    text, unread_part = read_rtf(content.decode("latin-1")) if is_rtf else read_pdf(content)
-    json.dump(
-        {"text": text, "unread": unread_part or ("a damaged part" if warnings.buffer else "")}, sys.stdout
-    )
+    if content.removeprefix(codecs.BOM_UTF8).lstrip().startswith(b"{\\rtf"):
+        try:
+            source = content.decode("utf-8-sig")
+        except UnicodeDecodeError:
+            source = content.decode("cp1252", "replace")
+        text, unread_part, image_hashes = read_rtf(source)
+    else:
+        text, unread_part, image_hashes = read_pdf(content)
+    json.dump([text, unread_part or ("a damaged part" if warnings.buffer else ""), image_hashes], sys.stdout)
 
 
 if __name__ == "__main__":

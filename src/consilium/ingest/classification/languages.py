@@ -1,33 +1,40 @@
 """Decide whether a letter is written in the languages that the keyword lists cover.
 
-For example, a Polish letter about depression matches no keyword, and must not pass as ordinary. The check needs
-evidence of a supported language in each long paragraph, and accepts no sentence with evidence of another one.
+For example, a Polish letter about depression matches no keyword, and must not pass as ordinary. The detector py3langid
+judges each sentence and paragraph. It is unsure about lists of drugs and results, so it needs a clear lead.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
-from typing import Final
+from functools import cache
+from typing import TYPE_CHECKING, Final
 
 from consilium.ingest.classification.word_list import letter_words
 
+if TYPE_CHECKING:
+    from py3langid.langid import LanguageIdentifier
+
 SUPPORTED: Final = ("en", "de", "fr", "es", "it", "nl", "pt")
+LEAD_MIN: Final = 20
+"""The lead in log-likelihood by which another language must beat all supported ones."""
+LEAD_WITHOUT_KNOWN_WORDS_MIN: Final = 15
+LEAD_PER_WORD_MIN: Final = 2.5
 KNOWN_SHARE_MIN: Final = 0.1
-"""The share of a text's words that must be common words of a supported language."""
+"""A text with a smaller share of common words may be garbled, so a small lead suffices."""
+GARBLED_LEAD_PER_WORD_MIN: Final = 0.5
+SENTENCE_WORDS_MIN: Final = 3
 TEXT_WORDS_MIN: Final = 4
 PARAGRAPH_WORDS_MIN: Final = 12
-FOREIGN_WORDS_MIN: Final = 2
 
+_ACCEPTED: Final = frozenset({*SUPPORTED, "la", "lb"})
+"""The detector takes medical terms for Latin, and terse German for Luxembourgish."""
 _WORD: Final = re.compile(r"[^\W\d_]{2,}")
 _PARAGRAPH_END: Final = re.compile(r"\n[ \t\r]*\n")
 _SENTENCE_END: Final = re.compile(r"[.!?\n]")
 _OTHER_SCRIPT: Final = re.compile(
     r"[\u0370-\u03ff]{4}|[\u0400-\u1dff\u2e80-\ud7ff\ufb1d-\ufdff\ufe70-\ufefc]{2}"
-)
-_OTHER_LETTER: Final = re.compile(r"[åæøðþýąćčďđęěğıłľńňőřśşšșťţțůűźżžăơưāēīūėįųļņķģ\u1ea0-\u1ef9]")
-_KNOWN_ENDING: Final = re.compile(
-    r".{3}(tions?|[^n]ing|[^m]ed|ly|ness|ous|itis|ology|omy|pathy|ght|ung|ungen|keit|lich|isch|ción|zione|ção|ique|heid)$"
 )
 
 
@@ -37,33 +44,51 @@ def is_supported_tag(language_tag: str) -> bool:
 
 
 def is_supported_text(text: str, *, is_prose: bool = True) -> bool:
-    """Return whether all of a text seems to be in supported languages. Only prose must contain common words."""
+    """Return whether all of a text seems to be in supported languages. Only prose must show one of them."""
     text = unicodedata.normalize("NFC", text)
-    if _OTHER_SCRIPT.search(text) or (is_prose and _lacks_known_words(text, TEXT_WORDS_MIN)):
+    if _OTHER_SCRIPT.search(text) or (is_prose and _is_garbled(text, TEXT_WORDS_MIN)):
         return False
-    # A list of drugs or results has few common words in any language, so only prose counts as a paragraph.
-    paragraphs = (paragraph for paragraph in _PARAGRAPH_END.split(text) if not re.search(r"\d", paragraph))
+    paragraphs = dict.fromkeys(_PARAGRAPH_END.split(text))
+    # A list of drugs or results has few common words in any language, so only prose can be garbled.
     return not any(
-        _lacks_known_words(paragraph, PARAGRAPH_WORDS_MIN) for paragraph in paragraphs
-    ) and not any(map(_is_foreign, _SENTENCE_END.split(text)))
+        _is_garbled(paragraph, PARAGRAPH_WORDS_MIN)
+        for paragraph in paragraphs
+        if not re.search(r"\d", paragraph)
+    ) and not any(map(_is_foreign, {*paragraphs, *_SENTENCE_END.split(text)}))
 
 
-def _is_known(word: str) -> bool:
-    return word in letter_words().common_words or _KNOWN_ENDING.search(word[-12:]) is not None
+@cache
+def _detector() -> LanguageIdentifier:
+    """Load the model, which takes half a second."""
+    from py3langid.langid import MODEL_FILE, LanguageIdentifier
+
+    return LanguageIdentifier.from_model_file(MODEL_FILE)
 
 
-def _lacks_known_words(text: str, words_min: int) -> bool:
-    words = _WORD.findall(text.lower())
-    return len(words) >= words_min and sum(map(_is_known, words)) < KNOWN_SHARE_MIN * len(words)
+def _foreign_lead(words: list[str]) -> float:
+    """Return how much more likely the best language is than the best accepted one."""
+    ranking = _detector().rank(" ".join(words).lower())
+    return float(ranking[0][1] - next(score for language, score in ranking if language in _ACCEPTED))
 
 
-def _is_foreign(sentence: str) -> bool:
-    """Return whether a sentence has more foreign than known words. A name such as Wałęsa is not a foreign word."""
-    words = _WORD.findall(sentence)
-    foreign_count = sum(
-        word.lower() in letter_words().foreign_words or bool(word.islower() and _OTHER_LETTER.search(word))
-        for word in words
+def _known_share(words: list[str]) -> float:
+    return sum(word.lower() in letter_words().common_words for word in words) / len(words)
+
+
+def _is_garbled(text: str, words_min: int) -> bool:
+    words = _WORD.findall(text)
+    return (
+        len(words) >= words_min
+        and _known_share(words) < KNOWN_SHARE_MIN
+        and _foreign_lead(words) > GARBLED_LEAD_PER_WORD_MIN * len(words)
     )
-    return foreign_count >= FOREIGN_WORDS_MIN and foreign_count > sum(
-        _is_known(word.lower()) for word in words
-    )
+
+
+def _is_foreign(passage: str) -> bool:
+    """Return whether a passage is clearly in another language. Names such as Wałęsa and abbreviations do not count."""
+    all_words, is_in_capitals = _WORD.findall(passage), passage.isupper()
+    words = [*all_words[:1], *(word for word in all_words[1:] if is_in_capitals or word.islower())]
+    if len(words) < SENTENCE_WORDS_MIN or (known_share := _known_share(words)) > 1 / 2:
+        return False
+    lead_min = LEAD_MIN if known_share else LEAD_WITHOUT_KNOWN_WORDS_MIN
+    return _foreign_lead(words) > max(lead_min, LEAD_PER_WORD_MIN * len(words))

@@ -34,6 +34,9 @@ _DIVIDED_WORD: Final = re.compile(r"(?<![^\W\d_])([^\W\d_]++)\n(?=([^\W\d_]++))"
 _JOINED_CHARS_MIN: Final = 6
 """Two short words often spell an abbreviation by accident."""
 _CUT_LINES_MIN: Final = 3
+_SECTION: Final = re.compile(r"\s*.*?(?=\n ?\n|(?:\n|\. )[-•* ]*[A-ZÄÖÜ][\w /&-]{1,40}:|$)", re.DOTALL)
+"""The text below a heading, up to an empty line or the next heading."""
+_SECTION_CHARS_MAX: Final = 600
 
 
 def letter_categories(text: str) -> dict[int, str]:
@@ -61,15 +64,12 @@ def _search_sentence(sentence: str) -> dict[int, str]:
 
 def _search_prose(text: str) -> dict[int, str]:
     words = letter_words()
-    text = _WRAPPED_LINE.sub(" ", _SPACES.sub(" ", text))
-    text = text.replace("\u2019", "'")
+    text = _WRAPPED_LINE.sub(" ", _SPACES.sub(" ", text)).replace("\u2019", "'")
+    text = words.heading.sub(_without_normal_heading, text)
     for term, context in words.ambiguous:
         if term.search(text) and context.search(text):
             text = term.sub(",", text)
-    sentences = [
-        words.harmless.sub(",", words.denial.sub(_without_denied, sentence))
-        for sentence in _SENTENCE_END.split(text)
-    ]
+    sentences = list(map(_asserted, _SENTENCE_END.split(text)))
     categories: dict[int, str] = {}
     for sentence in dict.fromkeys(sentences):
         categories = _search_sentence(sentence) | categories
@@ -91,6 +91,24 @@ def _search_prose(text: str) -> dict[int, str]:
         if len(hints) >= HINTS_MIN:
             categories[category] = ", ".join(hints)
     return categories
+
+
+def _asserted(sentence: str) -> str:
+    """Return a sentence without what it denies, and without the terms that are harmless in it."""
+    words = letter_words()
+    for term, context in words.scoped:
+        if start := context.search(sentence):
+            sentence = sentence[: start.start()] + term.sub(",", sentence[start.start() :])
+    return words.harmless.sub(",", words.denial.sub(_without_denied, sentence))
+
+
+def _without_normal_heading(heading: re.Match[str]) -> str:
+    """Drop a heading such as "Psychiatric:" if everything below it is a normal finding or a denial."""
+    below = _SECTION.match(heading.string, heading.end(), heading.end() + _SECTION_CHARS_MAX + 1)
+    if below is None or not re.search(r"\w", below[0]) or len(below[0]) > _SECTION_CHARS_MAX:
+        return heading[0]
+    rest = letter_words().normal_findings.sub("", " . ".join(map(_asserted, _SENTENCE_END.split(below[0]))))
+    return heading[0] if re.search(r"[^\W\d_]", rest) else "Finding:"
 
 
 def _without_denied(denial: re.Match[str]) -> str:

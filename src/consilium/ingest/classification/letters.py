@@ -11,17 +11,22 @@ import hashlib
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import filterfalse
 from threading import Lock
 from typing import Any, Final
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.formats.fhir.values import named_objects, parts
 from consilium.ingest.classification.file_text import (
+    BUSY,
     TEXT_CHARS_MAX,
     TOO_LONG,
     FileText,
+    is_plain,
     read_file,
     read_markup,
+    read_text,
+    with_spaced_words,
 )
 from consilium.ingest.classification.languages import is_supported_tag, is_supported_text
 from consilium.ingest.classification.letter_search import letter_categories
@@ -66,15 +71,23 @@ _PLACE_TYPES: Final = ("HealthcareService", "Location", "Organization")
 
 @dataclass(slots=True)
 class Screening:
-    """The categories that a letter's text shows, each with its keyword, and a description of an unread part."""
+    """The categories that a letter's text shows, each with its keyword, an unread part, and its images' hashes."""
 
     categories: dict[int, str] = field(default_factory=dict)
     unread: str = ""
+    images: tuple[str, ...] = ()
 
     def include(self, other: Screening) -> None:
         """Add the result for another part of the same letter."""
         self.categories = other.categories | self.categories
         self.unread = self.unread or other.unread
+        self.images += other.images
+
+    def unread_with(self, approved_images: frozenset[str]) -> str:
+        """Describe a part that was not read, and that the institution has not approved."""
+        return self.unread or next(
+            (f"image {image}" for image in self.images if image not in approved_images), ""
+        )
 
 
 _screenings_by_digest: Final[BoundedCache[bytes, Screening]] = BoundedCache(FILES_CACHED_MAX)
@@ -98,9 +111,8 @@ def is_original(resource: Mapping[str, Any]) -> bool:
 
 def is_report_text(resource: Mapping[str, Any]) -> bool:
     """Return whether a resource is an Observation that holds a report's prose, as the text of an ORU message does."""
-    return (
-        resource.get("resourceType") == "Observation"
-        and len(str(resource.get("valueString", ""))) > NAME_CHARS_MAX
+    return resource.get("resourceType") == "Observation" and (
+        len(text := str(resource.get("valueString", ""))) > NAME_CHARS_MAX or not is_plain(text)
     )
 
 
@@ -134,7 +146,10 @@ class LetterScreen:
             screening = Screening()
         elements = list(named_objects(letter))
         narratives = [read_markup(str(element["div"])) for _, element in elements if "div" in element]
-        texts = [text for text in texts_of(_without_content(letter)) if not is_timestamp(text)]
+        texts = [text for text in texts_of(_without_content(letter), as_sent=True) if not is_timestamp(text)]
+        for text in filterfalse(is_plain, texts):
+            screening.include(_screen_text(read_text(text)))
+        texts = list(filter(is_plain, texts))
         prose = [text for text in texts if len(text) > NAME_CHARS_MAX or text == letter.get("conclusion")]
         prose += [narrative.text for narrative in narratives]
         unread_part = next((narrative.unread for narrative in narratives if narrative.unread), "")
@@ -247,8 +262,9 @@ def _screen_file(content_type: str, base64_text: str) -> Screening:
     screening = _screen_text(
         FileText("", "a damaged file") if content is None else read_file(content_type, content)
     )
-    with _cache_lock:
-        _screenings_by_digest[digest] = screening
+    if screening.unread != BUSY:
+        with _cache_lock:
+            _screenings_by_digest[digest] = screening
     return screening
 
 
@@ -258,7 +274,7 @@ def _screen_text(file_text: FileText, *, is_prose: bool = True) -> Screening:
         unread_part = TOO_LONG
     elif not unread_part and not is_supported_text(text, is_prose=is_prose):
         unread_part = "text in an unsupported language"
-    return Screening(letter_categories(text), unread_part)
+    return Screening(letter_categories(with_spaced_words(text)), unread_part, file_text.images)
 
 
 def _without_content(value: Any) -> Any:

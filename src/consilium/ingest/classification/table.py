@@ -76,6 +76,7 @@ class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         free_text: The resource types that are documents.
         structured_by: The elements that make a document structured, by resource type.
         cleared_documents: The document types that are known not to be sensitive, by code system.
+        approved_images: The SHA-256 hashes of logos and signatures, which do not keep a screened letter restricted.
     """
 
     version: int
@@ -95,6 +96,7 @@ class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     free_text: list[str] = []
     structured_by: dict[str, list[str]] = {}
     cleared_documents: dict[str, list[str]] = {}
+    approved_images: list[Annotated[str, msgspec.Meta(pattern="^[0-9a-fA-F]{64}$")]] = []
     minor: Minor | None = None
 
 
@@ -112,6 +114,9 @@ class Table:
         self.minor = table_files[0].minor
         self.indifferent: frozenset[str] = frozenset(
             system for table_file in table_files for system in table_file.indifferent_systems
+        )
+        self.approved_images = frozenset(
+            image.lower() for table_file in table_files for image in table_file.approved_images
         )
         self.links = frozenset(element for table_file in table_files for element in table_file.links)
         self.visit_links = frozenset(

@@ -15,6 +15,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from consilium.formats.dicom.layout import batches_of
+from consilium.formats.file_types import RTF, RTF_START
+from consilium.ingest.classification.file_text import read_text
 
 NAME_CHARS_MAX: Final = 120
 """Longer texts are treated as narrative, not as the name of a concept."""
@@ -85,8 +87,11 @@ _CROSS_REFERENCE: Final = re.compile(
 )
 
 
-def texts_of(resource: Mapping[str, Any]) -> list[str]:
-    """Return each text that can reveal a resource's subject, including readable attachments."""
+def texts_of(resource: Mapping[str, Any], *, as_sent: bool = False) -> list[str]:
+    """Return each text that can reveal a resource's subject, including readable attachments.
+
+    RTF is decoded unless `as_sent` is set. That blocks.
+    """
     narrative = resource.get("text")
     if isinstance(narrative, dict) and narrative.get("status") in _GENERATED_STATUSES:
         resource = {name: value for name, value in resource.items() if name != "text"}
@@ -95,7 +100,9 @@ def texts_of(resource: Mapping[str, Any]) -> list[str]:
         resource = {name: value for name, value in resource.items() if name != "series"}
     texts: list[str] = []
     _add_texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED, texts)
-    return texts
+    return (
+        texts if as_sent else [read_text(text).text or text if RTF_START in text else text for text in texts]
+    )
 
 
 def is_name(text: str) -> bool:
@@ -147,7 +154,7 @@ def _attachment_texts(attachment: Mapping[str, Any]) -> Iterator[str]:
     if (
         not isinstance(content_type, str)
         or not isinstance(base64_text, str)
-        or not _READABLE.match(content_type)
+        or not (_READABLE.match(content_type) or content_type == RTF)
     ):
         return
     try:
@@ -158,7 +165,8 @@ def _attachment_texts(attachment: Mapping[str, Any]) -> Iterator[str]:
         text = raw.decode("utf-8")
     except UnicodeDecodeError:
         text = raw.decode("latin-1")
-    yield text if content_type.casefold().startswith("text/plain") else _without_tags(text)
+    is_kept = RTF_START in text or content_type.casefold().startswith("text/plain")
+    yield text if is_kept else _without_tags(text)
 
 
 def _without_tags(text: str) -> str:

@@ -242,7 +242,9 @@ class LetterWordsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     department_name: str
     department_codes: dict[str, str]
     common_words: str
-    foreign_words: str
+    heading: str
+    normal_findings: str
+    scoped: list[tuple[str, str]]
 
 
 class LetterWords(NamedTuple):
@@ -259,7 +261,9 @@ class LetterWords(NamedTuple):
     department_name: re.Pattern[str]
     department_codes: dict[str, int]
     common_words: frozenset[str]
-    foreign_words: frozenset[str]
+    heading: re.Pattern[str]
+    normal_findings: re.Pattern[str]
+    scoped: list[tuple[re.Pattern[str], re.Pattern[str]]]
 
 
 @cache
@@ -311,5 +315,7 @@ def letter_words() -> LetterWords:
         re.compile(words.department_name, re.IGNORECASE),
         {code: codes[name] for name, listed in words.department_codes.items() for code in listed.split()},
         frozenset(words.common_words.split()),
-        frozenset(words.foreign_words.split()),
+        compile_any([words.heading]),
+        compile_any(words.normal_findings.strip().splitlines()),
+        [(compile_any([term]), compile_any([context])) for term, context in words.scoped],
     )

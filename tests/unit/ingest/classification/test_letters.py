@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import zlib
 
 import pytest
 
+from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.ingest.classification import file_text
 from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.letters import AUTHOR_CHOICE_SYSTEM
-from consilium.ingest.classification.table import network_table
+from consilium.ingest.classification.table import extended_table, network_table
 from consilium.ingest.payloads import prepare
 from consilium.ingest.readers.input_files import read_chart
 from tests.unit.ingest.sources import hl7
@@ -296,3 +298,140 @@ def test_the_reason_for_a_visit_does_not_hide_a_laboratory_report():
         "OBX|1|NM|2823-3^Potassium^LN||6.9|mmol/L|||||F",
     )
     assert converted_categories(message, "DiagnosticReport") == [GENERAL]
+
+
+ORDINARY_WORDING = [
+    "LUNGS: Clear.\nPSYCHIATRIC: He is oriented, and his affect is appropriate.",
+    "Psychiatric\nAlert and oriented x3. Normal mood and affect.\n\nPlan: rest and fluids.",
+    "- Psych: No depression or anxiety. Skin: There is a rash on the left arm.",
+    "Drug use: none.\n\nShe is a teacher.",
+    "Er hatte eine Pneumonie. Psychischer Befund: wach und zu allen Qualitäten orientiert.",
+    "He does not smoke cigars or use illicit drugs.",
+    "She denies any suicidal ideations.",
+    "There is no family history of polycystic kidney disease.",
+    "He was born after a normal pregnancy by vaginal delivery.",
+    "We discussed the operation, and its risks of bleeding, incontinence and impotence.",
+    "We talked about cessation aids.",
+    "Die Patientin hat die Tabletten regelmäßig genommen.",
+    "Es wurde eine Substitutionstherapie mit L-Thyroxin begonnen.",
+    "Bindehaut reizfrei, Hornhaut glatt, Vorderkammer tief, Linse getrübt, Papille randscharf, Makula trocken.",
+    "El paciente refiere molestias en la rodilla.",
+]
+SENSITIVE_WORDING = [
+    "PSYCHIATRIC: He is not oriented, and his affect is flat.",
+    "Psychiatric: No insight.",
+    "Psychiatric:\n\nShe is alert, but hears her dead mother.",
+    "We referred her to psychiatry\nShe is alert and oriented.",
+    "Alcohol abuse: She is well.",
+    "Psychischer Befund: nicht orientiert.",
+    "There is no family history of Huntington's disease but she tested positive.",
+    "He has impotence, and we discussed the risks of bleeding.",
+    "She was born in Leeds, and is pregnant.",
+    "He was afraid of developing aids.",
+    "Die Substitutionstherapie wird fortgesetzt.",
+    "Diagnosis: s c h i z o p h r e n i a",
+]
+
+
+def test_a_heading_or_a_routine_phrase_is_judged_by_its_context():
+    assert [text for text in ORDINARY_WORDING if categories(letter(text)) != GENERAL] == []
+    assert [text for text in SENSITIVE_WORDING if categories(letter(text)) in (GENERAL, RESTRICTED)] == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{ORDINARY} Patienten har varit nedstämd och gråter ofta.",
+        f"{ORDINARY}\nHan drikker for meget om aftenen",
+        "PACJENTKA LECZY SIĘ Z POWODU CHOROBY",
+        "Wkh sdwlhqw zdv wuhdwhg iru vfklcrskuhqld dqg zhqw krph",
+    ],
+)
+def test_a_sentence_in_another_language_is_unread(text):
+    assert categories(letter(text)) == RESTRICTED
+
+
+def rtf(text):
+    return r"{\rtf1\ansi\ansicpg1252{\fonttbl\f0 Arial;}\f0\pard " + text.replace("ä", r"\'e4") + r"\par}"
+
+
+def escaped(text):
+    return text.replace("\\", "\\E\\")
+
+
+def encoded(content):
+    return attachment(content)["data"]
+
+
+WRAPPINGS = {
+    "RTF in FT": lambda text: [("FT", escaped(rtf(text)))],
+    "RTF in UTF-8": lambda text: [("FT", escaped(rf"{{\rtf1\ansi {text}}}"))],
+    "RTF in two lines": lambda text: [("TX", escaped(rtf(text)[:60])), ("TX", escaped(rtf(text)[60:]))],
+    "RTF for each line": lambda text: [("TX", escaped(rtf("Thank you."))), ("TX", escaped(rtf(text)))],
+    "RTF without a type": lambda text: [("", f"^^rtf^^{escaped(rtf(text))}")],
+    "RTF in ED": lambda text: [("ED", f"^TEXT^plain^Base64^{encoded(rtf(text))}")],
+    "RTF in Base64 in TX": lambda text: [("TX", encoded(rtf(text)))],
+    "HTML in TX": lambda text: [("TX", f"<html><body><p>{text}</p></body></html>")],
+    "PDF without an encoding": lambda text: [("ED", f"^^^^{encoded(pdf(text.replace('ä', 'ae')))}")],
+    "PDF in TX": lambda text: [("TX", encoded(pdf(text.replace("ä", "ae"))))],
+}
+
+
+@pytest.mark.parametrize("wrapping", WRAPPINGS)
+@pytest.mark.parametrize(
+    "header", ["OBR|1||R1|11488-4^Note^LN|||202701020800+0000", "TXA|1|11488-4^Note^LN||||||||||D1"]
+)
+def test_a_letter_has_the_same_categories_in_every_wrapping(wrapping, header):
+    for text, expected in (("Es besteht eine Alkoholabhängigkeit.", {"substance-use"}), (ORDINARY, set())):
+        lines = [
+            f"MSH|^~\\&|HIS|North|||20270102090000+0000||{'ORU^R01' if 'OBR' in header else 'MDM^T02'}|1|P|2.5.1",
+            "PID|1||81221^^^&2.999.7.2&ISO^MR||Quillon^Ada||19610412|F",
+            header,
+            *(
+                f"OBX|{number}|{data_type}|11488-4^Note^LN||{value}||||||F"
+                for number, (data_type, value) in enumerate(WRAPPINGS[wrapping](text), 1)
+            ),
+        ]
+        prepared = prepare(read_chart("\r".join(lines).encode()), SCREENING)
+        converted = [
+            (payload, result)
+            for payload, result in zip(prepared.payloads, prepared.classified, strict=True)
+            if ORIGINAL_TITLE.encode() not in payload.raw
+        ]
+        assert {name for _, result in converted for name in result.names} - {"general"} == expected
+        assert len(converted) > 1
+        assert not any(marker in payload.raw for payload, _ in converted for marker in (b"rtf1", b"<body"))
+
+
+@pytest.mark.parametrize("table", [SCREENING, network_table()])
+def test_rtf_in_a_laboratory_results_text_is_decoded(table):
+    result = {"resourceType": "Observation", "category": [{"coding": [{"code": "laboratory"}]}]}
+    assert categories(result | {"valueString": rtf("Alkoholabhängigkeit")}, table=table) == ("substance-use",)
+
+
+@pytest.mark.parametrize(
+    "destination", [r"\*\ffl", r"\*\docvar", r"\*\unheardof", r"\xe", r"\*\mailmerge", r"\sv"]
+)
+def test_each_rtf_destination_with_text_is_read(destination):
+    assert categories(letter(rtf(f"{ORDINARY}{{{destination} HIV}}"))) == ("hiv",)
+
+
+def test_an_institution_approves_a_logo_by_its_hash():
+    with_logo = letter(rtf(rf"{ORDINARY}{{\*\shppict{{\pict{{\*\picprop x}}\pngblip\picw1 8950}}}}"))
+    signed = letter(pdf(ORDINARY, b"q 50 0 0 20 50 400 cm /Logo Do Q", has_image=True))
+    hashes = [hashlib.sha256(image).hexdigest() for image in (b"\x89P", b"x")]
+    table = extended_table(json.dumps({"version": 1, "approved_images": hashes}).encode()).with_screening(
+        True
+    )
+    for document, image_hash in zip((with_logo, signed), hashes, strict=True):
+        (result,) = classify([SourcedResource(None, document)], SCREENING)
+        assert (result.names, image_hash in result.reasons[0].because) == (RESTRICTED, True)
+        assert categories(document, table=table) == GENERAL
+
+
+def test_a_file_is_read_again_after_a_timeout(monkeypatch):
+    document = letter(pdf("The machine was busy, so please stop ramipril."))
+    with monkeypatch.context() as patches:
+        patches.setattr(file_text, "READER_TIMEOUT_S", 0)
+        assert categories(document) == RESTRICTED
+    assert categories(document) == GENERAL

@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from consilium.formats import file_types
+from consilium.ingest.classification.file_text import plain_text
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.observations import mark_repeated
 from consilium.ingest.readers.hl7v2.syntax.datatypes import without_empty
@@ -22,8 +24,7 @@ _MEDIA_TYPES: Final = {
     "tif": "image/tiff",
 }
 _ENCODINGS: Final = ("base64", "hex", "a")
-_PDF: Final = "JVBERi"
-"""The beginning of a PDF file in Base64."""
+_BASE64: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}")
 
 
 class _Piece(NamedTuple):
@@ -37,17 +38,24 @@ def text_attachment(text: str) -> Json | None:
     """Return text as an Attachment, or None if it is blank."""
     if not text.strip():
         return None
-    return {"contentType": "text/plain; charset=UTF-8", "data": base64.b64encode(text.encode()).decode()}
+    media_type = file_types.media_type_of(text[: file_types.HEAD_BYTES].encode())
+    if media_type == file_types.RTF and text.count(file_types.RTF_START) == 1 and text.rstrip().endswith("}"):
+        content = file_types.rtf_bytes(text)
+    elif media_type == file_types.HTML:
+        media_type, content = "text/html; charset=UTF-8", text.encode()
+    else:
+        media_type, content = "text/plain; charset=UTF-8", plain_text(text).encode()
+    return {"contentType": media_type, "data": base64.b64encode(content).decode()}
 
 
 def attachments(results: Sequence[Segment]) -> list[Json]:
-    """Convert the OBX segments of type ED, joining a PDF file that is split over several of them.
+    """Convert the OBX segments of type ED, joining a file that is split over several of them.
 
     A segment whose data is missing or cannot be decoded is reported.
     """
     files: list[list[_Piece]] = []
     for obx in results:
-        for piece in _pieces(obx):
+        for piece in _pieces(obx, may_continue=bool(files)):
             if files and _continues(files[-1][0], piece):
                 files[-1].append(piece)
                 if obx is not files[-1][0].obx:
@@ -57,13 +65,13 @@ def attachments(results: Sequence[Segment]) -> list[Json]:
     return [attachment for pieces in files if (attachment := _attachment(pieces))]
 
 
-def _pieces(obx: Segment) -> Iterator[_Piece]:
+def _pieces(obx: Segment, *, may_continue: bool) -> Iterator[_Piece]:
+    separator = obx.conventions.delimiters.component
     for repetition in obx.repetitions(5) or (1,):
         # The encoding is component 4, but senders often omit the first component.
         for position in (4, 3):
             encoding = obx.peek(5, position, repetition)[:8].lower()
             if encoding in _ENCODINGS:
-                separator = obx.conventions.delimiters.component
                 *leading_components, encoded_data = obx.whole(5, repetition).split(separator, position)
                 if len(leading_components) == position and encoded_data:
                     yield _Piece(
@@ -74,13 +82,26 @@ def _pieces(obx: Segment) -> Iterator[_Piece]:
                     )
                     break
         else:
-            obx.drop("it holds no data in a known encoding (Base64, Hex or A)")
+            *description, content = obx.whole(5, repetition).split(separator, 4)
+            types = [type_name.lower() for type_name in ("", "", *description[1:3])[-2:]]
+            if content.startswith(file_types.RTF_START):
+                yield _Piece(obx, types, "a", content)
+            elif file_types.is_encoded_file(content) or (
+                may_continue and description and _BASE64.fullmatch(content)
+            ):
+                yield _Piece(obx, types, "base64", content)
+            else:
+                obx.drop("it holds no data in a known encoding (Base64, Hex or A)")
+
+
+def _is_start(piece: _Piece) -> bool:
+    return piece.data.startswith(file_types.RTF_START) or file_types.is_encoded_file(piece.data)
 
 
 def _continues(first: _Piece, piece: _Piece) -> bool:
     return (
-        first.data.startswith(_PDF)
-        and not piece.data.startswith(_PDF)
+        _is_start(first)
+        and not _is_start(piece)
         and (first.obx.source(3), first.types, first.encoding)
         == (piece.obx.source(3), piece.types, piece.encoding)
     )
@@ -100,7 +121,7 @@ def _attachment(pieces: Sequence[_Piece]) -> Json | None:
         "text/plain" if first_piece.types[0].startswith(("text", "tx")) else "application/octet-stream"
     )
     return without_empty(
-        contentType=declared_type or ("application/pdf" if content.startswith(b"%PDF") else fallback_type),
+        contentType=file_types.media_type_of(content) or declared_type or fallback_type,
         data=base64.b64encode(content).decode(),
         title=first_piece.obx.text(3, 2) or first_piece.obx.text(3),
     )
@@ -108,11 +129,12 @@ def _attachment(pieces: Sequence[_Piece]) -> Json | None:
 
 def _decode(pieces: Sequence[str], encoding: str) -> bytes:
     if encoding == "a":
-        return "".join(pieces).encode()
+        text = "".join(pieces)
+        return file_types.rtf_bytes(text) if text.startswith(file_types.RTF_START) else text.encode()
     if encoding == "hex":
         return bytes.fromhex("".join(pieces))
     # Senders either encode each piece separately, or cut the encoded text anywhere.
-    text = "".join(pieces).encode("ascii").translate(None, b" \t\r\n").rstrip(b"^")
-    if not re.fullmatch(rb"[A-Za-z0-9+/=]+", text) or text.count(b"=") > 2 * len(pieces):
+    encoded = "".join(pieces).encode("ascii").translate(None, b" \t\r\n").rstrip(b"^")
+    if not re.fullmatch(rb"[A-Za-z0-9+/=]+", encoded) or encoded.count(b"=") > 2 * len(pieces):
         raise ValueError("not Base64")
-    return b"".join(base64.b64decode(chunk + b"==") for chunk in text.split(b"=") if chunk)
+    return b"".join(base64.b64decode(chunk + b"==") for chunk in encoded.split(b"=") if chunk)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consilium.formats.results.flags import CRITICAL, flag_in_words
+from consilium.ingest.classification.file_text import plain_text
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, kind_of, values
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
@@ -122,7 +123,7 @@ def mark_repeated(first_obx: Segment, continuation_obx: Segment) -> None:
 def _text(obx_segments: Sequence[Segment]) -> list[Json]:
     for line_obx in obx_segments[1:]:
         mark_repeated(obx_segments[0], line_obx)
-    text = "\n".join(line_obx.lines(5) for line_obx in obx_segments).strip()
+    text = plain_text("\n".join(line_obx.lines(5) for line_obx in obx_segments).strip())
     return [{"valueString": text}] if text else []
 
 

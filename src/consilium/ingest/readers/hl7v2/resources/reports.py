@@ -8,6 +8,7 @@ from typing import Final
 from consilium.formats.results.comments import announces_critical_result
 from consilium.formats.results.flags import SENDERS_FLAG
 from consilium.formats.results.ranking import IN_COMMENT, rank
+from consilium.ingest.classification.file_text import plain_text
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
 from consilium.ingest.readers.hl7v2.resources.categories import SECTIONS
@@ -94,10 +95,12 @@ def report(
         obr.report(25, "it may retract the report, but only OBX-11 can retract a result")
     comments = [note["text"] for note in notes_of(order.common, obr, *active_segments)]
     section, report_text = obr.peek(24).upper(), "\n".join(text for _, text in lines).strip("\n")
-    conclusion = joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments))
+    conclusion = joined(
+        map(plain_text, (*(text for suffix, text in lines if suffix == _IMPRESSION), *comments))
+    )
     conclusion_codes = [_conclusion_code(flag) for flag in interpretations(active_segments)]
     # The ranking reads no attachment, so the report must say what its text announces.
-    if announces_critical_result(report_text) and not announces_critical_result(conclusion or ""):
+    if announces_critical_result(plain_text(report_text)) and not announces_critical_result(conclusion or ""):
         conclusion_codes.append({"coding": [{"system": SENDERS_FLAG, "code": IN_COMMENT}]})
     return without_empty(
         resourceType="DiagnosticReport",

@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from consilium.formats.file_types import RTF_START, is_encoded_file
+from consilium.ingest.classification.file_text import plain_text
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.syntax.datatypes import concept, joined, without_empty
 from consilium.ingest.readers.hl7v2.syntax.parser import REPETITIONS_MAX
@@ -24,18 +26,26 @@ _STRUCTURED: Final = re.compile(rf"(<=|>=|<|>|=|) ?({_NUMBER})(?: ?([-:/]) ?({_N
 _LIKE_SN: Final = re.compile(rf"(?:[<>]?=?)\^{_NUMBER}(?:\^[-:/]\^{_NUMBER})?")
 _COMPARATORS: Final = str.maketrans({"≤": "<=", "≥": ">="})
 _SN_COMPONENTS: Final = 4
+_ED_HEAD_CHARS: Final = 200
 
 
 def kind_of(obx: Segment) -> str:
     """Return the value's data type from OBX-2. A value that looks like a structured numeric counts as SN, unless OBX-2
-    declares a coded type or a range.
+    declares a coded type or a range. A value that looks like an encapsulated file counts as ED.
     """
     data_type = obx.peek(2).upper()
+    if data_type in NARRATIVE | {"ST", ""} and _is_encapsulated(obx):
+        return "ED"
     return (
         "SN"
         if data_type not in _CODED and data_type != "NR" and _LIKE_SN.fullmatch(obx.source(5))
         else data_type
     )
+
+
+def _is_encapsulated(obx: Segment) -> bool:
+    *description, content = obx.source(5)[:_ED_HEAD_CHARS].split(obx.conventions.delimiters.component, 4)
+    return is_encoded_file(content) or (len(description) > 2 and obx.unescaped(content).startswith(RTF_START))
 
 
 def values(obx: Segment) -> list[Json]:
@@ -124,4 +134,4 @@ def _numeric(obx: Segment, text: str) -> Json:
 
 
 def _string(obx: Segment, text: str) -> Json:
-    return {"valueString": joined((text, unit(obx, 6).get("unit")), " ")} if text else {}
+    return {"valueString": joined((plain_text(text), unit(obx, 6).get("unit")), " ")} if text else {}

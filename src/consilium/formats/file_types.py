@@ -1,0 +1,52 @@
+"""Recognise a document's format by its content, because senders often declare the wrong one or none.
+
+For example, a text field that begins with `{\\rtf1` is an RTF file, and one that begins with `JVBERi` is a PDF file in
+Base64. `web/portal/records/documents/format.ts` recognises the same formats in the browser.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from typing import Final
+
+PDF: Final = "application/pdf"
+RTF: Final = "application/rtf"
+HTML: Final = "text/html"
+XML: Final = "application/xml"
+RTF_START: Final = "{\\rtf"
+HEAD_BYTES: Final = 1_024
+
+_SIGNATURES: Final = {
+    "image/png": rb"\x89PNG",
+    "image/jpeg": rb"\xff\xd8\xff",
+    "image/tiff": rb"II\*\0|MM\0\*",
+    "image/gif": rb"GIF8[79]a",
+    RTF: rb"(?:\xef\xbb\xbf)?\s*\{\\rtf",
+    HTML: rb"(?is:(?:\xef\xbb\xbf)?\s*(?:<\?xml[^>]*>\s*)?<(?:!doctype html|html|body|div|p)(?:>|\s[^<>]*>))",
+    XML: rb"(?:\xef\xbb\xbf)?\s*<(?:\?xml|ClinicalDocument)",
+    PDF: rb"(?s:.*)%PDF-",
+}
+_BASE64_START: Final = re.compile(r"[A-Za-z0-9+/]{16}")
+
+
+def media_type_of(content: bytes) -> str:
+    """Return the media type that a file's beginning shows, or an empty string."""
+    head = content[:HEAD_BYTES]
+    return next((name for name, signature in _SIGNATURES.items() if re.match(signature, head)), "")
+
+
+def is_encoded_file(text: str) -> bool:
+    """Return whether a text begins like a known format in Base64."""
+    start = _BASE64_START.match(text)
+    return start is not None and bool(media_type_of(base64.b64decode(start[0])))
+
+
+def rtf_bytes(source: str) -> bytes:
+    """Encode RTF that has arrived as text. Characters outside ASCII get escapes, which suit every code page."""
+
+    def escape(character: re.Match[str]) -> str:
+        units = memoryview(character[0].encode("utf-16", "replace")[2:]).cast("h")
+        return "{\\uc1" + "".join(f"\\u{unit}?" for unit in units) + "}"
+
+    return re.sub(r"[^\x00-\x7f]", escape, source.lstrip("\ufeff")).encode()
