@@ -27,7 +27,7 @@ _SIGNATURES: Final = {
     XML: rb"(?:\xef\xbb\xbf)?\s*<(?:\?xml|ClinicalDocument)",
     PDF: rb"(?s:.*)%PDF-",
 }
-_BASE64_START: Final = re.compile(r"[A-Za-z0-9+/]{16}")
+_BASE64_START: Final = re.compile(r"(?:[A-Za-z0-9+/]{4}){2,4}")
 
 
 def media_type_of(content: bytes) -> str:
