@@ -160,6 +160,11 @@ class Chart:
         return self._list_of(is_confirmed=True)
 
     @cached_property
+    def unconfirmed_medication_list(self) -> MedicationList[ChartRecord]:
+        """The separate list of the unconfirmed records, which must not replace an order."""
+        return self._list_of(is_confirmed=False)
+
+    @cached_property
     def _references(self) -> References:
         return References(record.resource for record in self.of_types("Medication", *MEDICATIONS))
 
@@ -189,8 +194,7 @@ class Chart:
         links = OrderLinks(self.medication_records, self._find)
         medications: list[Medication] = []
         drugs_by_order: dict[Record[ChartRecord], IdentifiedDrug] = {}
-        # An unconfirmed record must not replace an order, so those records form a list of their own.
-        lists = (self.medication_list, self._list_of(is_confirmed=False))
+        lists = (self.medication_list, self.unconfirmed_medication_list)
         for group, own_links in ((group, own_list.links) for own_list in lists for group in own_list.groups):
             drugs: list[IdentifiedDrug] = []
             sites: set[Site] = set()

@@ -20,8 +20,8 @@ from consilium.ingest.validation.sender_addresses import base_in
 
 RECORDS_MIN: Final = 256
 """A chart with fewer own records is always opened whole, because it opens faster than it could be opened twice."""
-NEVER_DEFERRED: Final = frozenset({"Binary", "Patient"})
-"""Every result needs the Patient and the links to other accounts. An uploaded file may also hold any resource."""
+NEVER_DEFERRED: Final = frozenset({"Basic", "Binary", "Patient"})
+"""Every result needs the Patient, the links to other accounts and the acceptances. A file may hold any resource."""
 
 
 class Deferral:

@@ -37,6 +37,7 @@ from consilium.contracts.records.records import BUNDLES
 from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.database.errors import is_database_failure
 from consilium.gateway.charts import listing
+from consilium.gateway.charts.acceptance import with_accepted
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.deferral import RECORDS_MIN, Deferral, with_versions
@@ -92,6 +93,8 @@ class ReadChart:
     """Whether other institutions' records were fetched only for the chart's `only_types`."""
     changes_ms: int | None = None
     """When the reader's permissions next change without an event, such as at the end of a block."""
+    missing_authors: frozenset[bytes] = frozenset()
+    """The authors of the general records that the reader may read, but that did not load."""
     bytes: int = field(init=False)
     """The estimated memory use."""
     has_others: bool = field(init=False)
@@ -130,7 +133,13 @@ class ReadChart:
             only_types=self.chart.only_types,
             deferred=self.chart.deferred,
         )
-        return replace(self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True)
+        dropped = (entry for entry in self.chart if entry.decision is not None)
+        authors = self.missing_authors | {
+            entry.author for entry in dropped if entry.record not in self.sensitive
+        }
+        return replace(
+            self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, missing_authors=authors
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -514,6 +523,7 @@ def _build_chart(
         confirm_own_override(record, task.institution)
         for record in _chart_records(plan.lines, current_ids, reads, general_compartments)
     ]
+    chart_records = with_accepted(chart_records, task.institution)
     assembled = assemble_chart(requester.session.chain_id, served_as, task.institution, chart_records)
     reader = requester.session.identity
     hidden_ids = hidden_overrides(assembled.entries, plan.lines, scope, reader, task.institution)
@@ -527,6 +537,7 @@ def _build_chart(
     # A record outside the reader's scope must not show that it exists, even during an outage.
     lacks_external = is_unreached and any(map(scope.permits, plan.external_lines))
     read_ids = {record.record for record, _ in reads}
+    unreached_ids = {line.record for line in plan.external_lines} - read_ids if is_unreached else set()
     chart = OpenChart(
         served_as,
         assembled.entries,
@@ -556,6 +567,28 @@ def _build_chart(
         frozenset(lost_ids),
         external_read.is_excerpt,
         task.changes_ms,
+        _missing_authors(scope, current_lines, failed_ids, unreached_ids)
+        if chart.is_incomplete
+        else frozenset(),
+    )
+
+
+def _missing_authors(
+    scope: Scope, lines: Iterable[RecordLine], failed_ids: set[bytes], unreached_ids: set[bytes]
+) -> frozenset[bytes]:
+    """Return who wrote the missing general records. Only the custodians know what a consent's conditions exclude."""
+    return frozenset(
+        line.author
+        for line in lines
+        if line.compartment in scope.general
+        and (
+            line.record in failed_ids
+            or (
+                line.record in unreached_ids
+                and scope.permits(line)
+                and line.compartment not in scope.conditional
+            )
+        )
     )
 
 

@@ -179,6 +179,10 @@ def routes(
         coverage = _coverages([scope, *(read.scope for read in other_reads)], is_limited, merged_limit)
         if chart_read is not None and other_reads:
             chart_read = _joined_read([chart_read, *other_reads])
+        missing_authors = (
+            () if chart_read is None or is_limited or merged_limit else chart_read.missing_authors
+        )
+        missing_from = sorted(author.hex() for author in missing_authors)
         result_flags = {}
         if chart_read is not None and result_rules is not NO_RULES:
             result_flags = await asyncio.to_thread(flags_by_record, chart_read.chart, result_rules)
@@ -196,6 +200,7 @@ def routes(
                     and (chart_read.is_behind or bool(chart_read.failed) or chart_read.chart.is_incomplete)
                 ),
                 **({"lost": True} if chart_read is not None and chart_read.chart.has_lost_records else {}),
+                **({"missing_from": missing_from} if missing_from else {}),
                 **_progress(chart_read),
                 **({"closed": True} if is_closed and chart_read is not None else {}),
                 "linked": [account.hex() for account in linked_accounts],
@@ -245,6 +250,7 @@ def _joined_read(chart_reads: Sequence[ReadChart]) -> ReadChart:
         is_behind=any(chart_read.is_behind for chart_read in chart_reads),
         failed=frozenset().union(*(chart_read.failed for chart_read in chart_reads)),
         sensitive=frozenset().union(*(chart_read.sensitive for chart_read in chart_reads)),
+        missing_authors=frozenset().union(*(chart_read.missing_authors for chart_read in chart_reads)),
     )
 
 

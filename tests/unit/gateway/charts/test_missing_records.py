@@ -6,9 +6,10 @@ import pytest
 
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts.access import COPIED_S
+from consilium.client.operations.consent import consent
 from consilium.client.operations.records import corrections
 from consilium.client.operations.records.records import Payload, import_records
-from consilium.contracts.kernel.classes import RESTRICTED
+from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.contracts.records import records
 from consilium.gateway.charts import openings
 from consilium.gateway.core.requester import FhirRequester
@@ -66,3 +67,17 @@ async def test_a_chart_that_is_lost_for_good_is_not_described_as_an_outage(monke
         await permit(care, care.petra)
         chart = await charts_of(care).open(FhirRequester(care.south), care.petra.identity)
         assert (chart.is_incomplete, chart.incompleteness_error().code) == (True, "gateway.records_missing")
+
+
+@pytest.mark.parametrize(("category", "is_named"), [(GENERAL, True), (RESTRICTED, False)])
+async def test_only_a_missing_general_record_names_its_author(monkeypatch, category, is_named):
+    monkeypatch.setattr(openings, "REPAIR_WAIT_S", 0.0)
+    async with network() as care:
+        await record(care, care.petra)
+        await lose(care, await record(care, care.petra, "Observation", category))
+        await permit(care, care.petra, compartments=consent.EVERYTHING)
+        chart_read = await charts_of(care).reload(
+            FhirRequester(care.south), care.petra.identity, permitted_only=False
+        )
+        assert chart_read.chart.is_incomplete
+        assert chart_read.missing_authors == ({care.north.identity} if is_named else set())

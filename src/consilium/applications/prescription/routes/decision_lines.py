@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from consilium.appkit import Context, PersonChart, members, sensitivity
@@ -41,6 +41,30 @@ async def find_line(person: PersonChart, reference: str) -> tuple[Line, Record] 
         (line, record) for line in lines for record in line.records if record.entry.reference == reference
     )
     return next(matches, None)
+
+
+def find_unconfirmed_line(person: PersonChart, reference: str) -> tuple[Line, Record] | None:
+    """Return an unconfirmed record after its line, which also has the past confirmed records of its medicine.
+
+    A stop ends every earlier record of its medicine, so there is no such line while a confirmed one is current. This
+    blocks.
+    """
+    confirmed = person.chart.medication_list
+    for line in person.chart.unconfirmed_medication_list.groups:
+        if product := next((record for record in line.records if record.entry.reference == reference), None):
+            keys = {key for record in line.records for key in confirmed.decisions.keys(record)}
+            keys.update(decision_records.substance_key(record.title) for record in line.records)
+            same_lines = [
+                other
+                for other in confirmed.groups
+                if any(keys & confirmed.decisions.keys(record) for record in other.records)
+            ]
+            if any(other.shown for other in same_lines):
+                return None
+            past_records = [record for other in same_lines for record in other.records]
+            records = sorted([*line.records, *past_records], key=decision_records.asserted_ms, reverse=True)
+            return replace(line, records=records), product
+    return None
 
 
 async def origins_of(context: Context, line: Line) -> dict[Record, members.Origin]:

@@ -143,8 +143,14 @@ async def decide(context: Context, request: Request) -> Response:
     decision: Decision = request.value
     patient = bytes.fromhex(decision.patient)
     person = await _chart_for_prescriber(context, patient, allows_dead=decision.kind == "stop")
-    if (match := await decision_lines.find_line(person, decision.record)) is None:
-        raise NO_EARLIER_ORDER("the chart has no such confirmed medicine that you may read")
+    match = await decision_lines.find_line(person, decision.record)
+    if match is None and decision.kind == "stop":
+        match = await asyncio.to_thread(decision_lines.find_unconfirmed_line, person, decision.record)
+    if match is None:
+        raise NO_EARLIER_ORDER(
+            "the chart has no such medicine that you may read. An unconfirmed record can only be stopped, and only "
+            "if no confirmed record lists its medicine as current"
+        )
     line, product = match
     earlier = [record for record in line.records if person.chart.medication_list.decisions.kind(record)]
     # A request that is repeated after a crash finds its own record.

@@ -36,7 +36,8 @@ export const NEUTRAL_REASON = "Clinical decision";
 export const needsConfirmation = ({ medication }: PortalItem): boolean => Boolean(medication?.isReported || medication?.isDispenseOnly || medication?.denial);
 
 /** Returns the decisions that a line offers, apart from a confirmation. Only a current medicine has any. */
-export function decisionsFor({ medication, entry }: PortalItem): DecisionKind[] {
+export function decisionsFor({ medication, entry, isOnlyUnconfirmed }: PortalItem): DecisionKind[] {
+  if (isOnlyUnconfirmed) return ["stop"];
   return medication?.shown.length && entry.confirmed && !entry.negated ? ["stop", medication.isPaused ? "resume" : "pause", "change"] : [];
 }
 
