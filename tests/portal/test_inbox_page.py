@@ -115,6 +115,9 @@ async def check_first_screen(inbox):
     await expect(pane.locator("tbody tr").first).to_contain_text(
         re.compile(r"6\.3.*Critical.*4\.9.*3\.5–5\.1", re.S)
     )
+    await expect(inbox.rows.filter(has_text="Mbeki")).to_contain_text(
+        re.compile("2.4 mg/dL, was 1.1.*newly high", re.S)
+    )
     for text in (
         "Metabolic panel",
         "Penicillin",
@@ -141,7 +144,7 @@ async def search_and_filter(inbox):
     page = inbox.page
     await page.get_by_label("Search the inbox").fill("mbeki creat")
     await expect(inbox.rows).to_have_text([re.compile(r"Creatinine\s+2\.4")])
-    await expect(inbox.pane.locator(".other-items li")).to_have_count(6)
+    await expect(inbox.pane.locator(".other-items li")).to_have_count(7)
     await page.get_by_label("Search the inbox").fill("")
     await page.get_by_label("Kind of item").select_option("letters")
     await expect(inbox.rows).to_have_text([re.compile("Letter: ")])
@@ -255,10 +258,10 @@ async def test_a_doctor_clears_74_items_by_keyboard_and_sees_every_abnormal_valu
     async with demo_of(tmp_path, nodes=sorted(ward_records.SITES), people=people) as demo:
         inbox, page = Inbox(demo, visitor), visitor.page
         await send_wards_records(demo.network)
-        await DELIVERY.poll(lambda: inbox.items("&search=dunmore"), lambda items: len(items) == 7)
+        await DELIVERY.poll(lambda: inbox.items("&search=dunmore"), lambda items: len(items) == 8)
         await inbox.send("Halvorsen", letter)
         await inbox.send("Dunmore", long_panel)
-        await inbox.send("Tanner", normal_results(ITEM_COUNT - 1 - len(await inbox.items()), 3))
+        await inbox.send("Tanner", normal_results(ITEM_COUNT - 1 - len(await inbox.items()), 6))
         await page.set_viewport_size({"width": 1440, "height": 900})
         await demo.log_in(visitor, "doctor", "work-inbox")
         await check_first_screen(inbox)

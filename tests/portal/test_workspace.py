@@ -116,3 +116,50 @@ async def test_the_origin_of_unconfirmed_records_is_explained_once(chart):
         text = await chart.page.locator("main").inner_text()
         assert (text.count("without a recorded treatment"), text.count("ot confirmed")) == (1, 0), tab
         assert "Warfarin" in text
+
+
+async def test_the_line_names_the_hospital_that_is_missing_and_does_not_contradict_itself(chart):
+    line = chart.page.locator(".answers")
+    await chart.show([PATIENT, Record(medication("Ramipril"), source="oak")])
+    exchange = {"doubtful": [], "not_searched": ["Elm", "Oak Clinic"], "is_unasked": False}
+    await chart.page.evaluate("(exchange) => change({ exchange })", exchange)
+    await expect(line).to_contain_text("Not searched: Elm. Oak Clinic may have further records.")
+    await chart.show([PATIENT])
+    await chart.page.evaluate("change({ failure: { code: 'gateway.unreachable' }, missingAuthors: ['oak'] })")
+    await expect(line).to_contain_text("Some records from Oak Clinic did not load.")
+    chart.complaints[:] = [message for message in chart.complaints if "gateway.unreachable" not in message]
+
+
+async def test_the_summary_marks_an_unflagged_value_and_names_an_inactive_allergy(chart):
+    unflagged = result("2160-0", "Creatinine", "2026-12-25", 4) | {"interpretation": []}
+    inactive = allergy("Penicillin") | {"clinicalStatus": {"coding": [{"code": "inactive"}]}}
+    refuted = allergy("Latex") | {"verificationStatus": {"coding": [{"code": "refuted"}]}}
+    await chart.show([unflagged, result("2823-3", "Potassium", "2026-12-25", 4), inactive, refuted])
+    rows = chart.section("results.latest").locator("li")
+    await expect(rows.filter(has_text="Unflagged")).to_contain_text(["Creatinine"])
+    await expect(rows.filter(has_text="Unflagged")).to_have_count(1)
+    await expect(chart.page.locator(".alerts .chip .name-of")).to_have_text(["Past: Penicillin"])
+
+
+async def test_a_waiting_result_shows_its_warnings_and_a_file_gets_no_button(chart):
+    page, button = chart.page, chart.page.get_by_role("button", name="Acknowledge these values")
+    report = {"resourceType": "DiagnosticReport", "status": "final", "code": {"text": "Cytology"}}
+    await chart.show([result("2823-3", "Potassium", "2026-12-25", 4, status="preliminary"), report])
+    await page.evaluate("void (crypto.randomUUID = () => 'key')")  # Only a secure context has this function.
+
+    async def wait_in_inbox(record_id, **fields):
+        part = {"title": "Test", "record": record_id, "value": "", "flag": "", "time_ms": 1, **fields}
+        item = {"id": "a", "kind": "result", "parts": [part]}
+        await page.locator("cs-workspace").evaluate(
+            """(workspace, [item, id]) => {
+              workspace.additions = { openItems: { items: [item], recordIds: new Set([id]) }, inboxRecordIds: [id] };
+            }""",
+            [item, record_id],
+        )
+
+    await wait_in_inbox("r0", value="4 mmol/L", level="normal")
+    await expect(page.locator(".item-values")).to_contain_text("Preliminary")
+    await open_section(page, "results")
+    await expect(button).to_have_count(1)
+    await wait_in_inbox("r1", needs_reading=True)
+    await expect(button).to_have_count(0)

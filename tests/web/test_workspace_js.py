@@ -213,3 +213,50 @@ def test_another_specimen_has_a_row_of_its_own_unless_it_is_blood(shown, materia
         "Glucose", 60, "2027-01-03T08:10:00Z", contained=[specimen], specimen={"reference": "#sample"}
     )
     assert len(shown(result("Glucose", 90, "2027-01-03T08:00:00Z"), other)["rows"]) == row_count
+
+
+def test_a_statement_of_absence_is_neither_a_past_problem_nor_news(shown):
+    def problem(name, **statuses):
+        elements = {element: {"coding": [{"code": code}]} for element, code in statuses.items()}
+        return record("Condition", code={"text": name}, onsetDateTime="2027-01-02", **elements)
+
+    summary = shown(
+        problem("No problems indicated", clinicalStatus="resolved"),
+        problem("No cognitive impairment"),
+        problem("Diabetes", verificationStatus="refuted"),
+        problem("Cough", clinicalStatus="resolved"),
+    )
+    assert (summary["problems"], summary["pastProblems"]) == ([], ["Cough"])
+    assert summary["events"] == [["problems", "Diabetes (Ruled out)", "Cough (Resolved)"]]
+
+
+def test_a_medicine_can_be_stopped_on_its_unconfirmed_line_only_if_it_has_no_other(shown):
+    outside = {"source": "oak", "confirmed": False}
+    summary = shown(
+        order("Digoxin", "2026-11-01", "one"),
+        order("Digoxin", "2026-12-01", "two", **outside),
+        order("Warfarin", "2026-12-01", **outside),
+        order("Albuterol", "2026-12-01", status="completed", **outside),
+    )
+    assert summary["stoppable"] == ["Warfarin"]
+
+
+@pytest.mark.parametrize(("limit", "level"), [("<5", "unflagged"), ("<=5", "normal"), (">5", "unflagged")])
+def test_a_value_on_a_strict_limit_is_not_normal(shown, limit, level):
+    assert shown(result("CRP", 5, "2027-01-03", referenceRange=[{"text": limit}]))["levels"] == [level]
+
+
+@pytest.mark.parametrize(("recorded", "shown_range"), [("120-155", "12–15.5"), ("<155", "<15.5")])
+def test_a_converted_range_has_the_unit_of_its_row(shown, recorded, shown_range):
+    older = result("Hb", 124, "2027-01-01", unit="g/L", loinc="718-7", referenceRange=[{"text": recorded}])
+    assert shown(older, result("Hb", 13, "2027-01-02", unit="g/dL", loinc="718-7"))["ranges"] == [shown_range]
+
+
+def test_an_order_is_not_news_because_a_prescriber_has_stopped_it(shown):
+    extension = [{"url": "urn:consilium:medication-decision", "valueCode": "stop"}]
+    elements = {"medicationCodeableConcept": {"text": "Warfarin"}, "dateAsserted": "2026-12-29T12:00:00Z"}
+    stop = record("MedicationStatement", status="stopped", extension=extension, **elements)
+    summary = shown(
+        order("Warfarin", "2012-01-01", source="oak", confirmed=False), stop, last_visit="2026-12-01"
+    )
+    assert (summary["events"], summary["medicines"]) == ([["medications", "Warfarin (Stopped)"]], [])

@@ -16,7 +16,7 @@ const DECIMAL = /^-?\d+(\.\d+)?(e[+-]?\d+)?$/i;
 const SEMANTIC_TAG = / \((disorder|finding|procedure|situation|regime\/therapy|observable entity|event|substance|product|morphologic abnormality|qualifier value|physical object|body structure)\)$/i;
 /** UCUM codes as people write them. */
 const UNITS: Record<string, string> = {
-  1: "", Cel: "°C", "[degF]": "°F", "kg/m2": "kg/m²", "mm[Hg]": "mmHg", "[lb_av]": "lb", "[in_i]": "in", "[oz_av]": "oz",
+  1: "", Cel: "°C", "[degF]": "°F", "kg/m2": "kg/m²", "mm[Hg]": "mmHg", "[lb_av]": "lb", "[in_i]": "in", "[in_us]": "in", "[oz_av]": "oz",
   "mL/min/{1.73_m2}": "mL/min/1.73 m²", "[pH]": "pH",
 };
 /** Lower is better. A name without a use ranks 2. */

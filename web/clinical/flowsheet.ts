@@ -54,3 +54,14 @@ export function buildFlowsheet(chart: Chart, tests: Test[], sinceMs: number, isA
   const comesLast = ([name, [first]]: [string, Test[]]) => Number(!name && levelOf(leadingPoint(first)) !== "critical");
   return { columns: columnsOf(shown), panels: [...groupBy(byUrgency(shown), groupOf)].sort((a, b) => comesLast(a) - comesLast(b)) };
 }
+
+/** Returns the newest recorded range, in the unit of its row. */
+export function rowRange({ points }: Pick<Test, "points">, format: (limit: number) => string): string {
+  const { low = null, high = null, referenceRange = "", isConverted } = points.findLast((point) => point.referenceRange) ?? {};
+  const [from, to] = [low, high].map((limit) => (limit === null ? "" : format(Number(limit.toPrecision(6)))));
+  // A range that was recorded as "<5" keeps its own words, because its limit is not normal.
+  const comparator = /^[<>]=?/.exec(referenceRange)?.[0];
+  if (isConverted && (comparator || (!from && !to))) return (from || to) && `${comparator}${from || to}`;
+  if (comparator || (!from && !to)) return referenceRange;
+  return from && to ? `${from}–${to}` : from ? `≥ ${from}` : `≤ ${to}`;
+}

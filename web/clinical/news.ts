@@ -75,7 +75,14 @@ export function chartEvents<R extends ChartRecord>(chart: Chart<R>, isNew: (entr
   const reported = new Set(draws.flatMap(({ entries }) => entries));
   const drawTimes = new Set(draws.map(({ entries: [{ source, sortMs }] }) => `${source} ${sortMs}`));
   const isReported = (entry: Entry<R>) => reported.has(entry) || (kindOf(entry) === "results" && drawTimes.has(`${entry.source} ${entry.sortMs}`));
-  const entries = chart.entries.filter((entry) => !isReported(entry) && isNew(entry) && kindOf(entry));
+  const lines = [chart.problems, chart.allergies, chart.medications].flatMap(({ current, past, unconfirmed }) => [...current, ...unconfirmed, ...past.filter(({ isDenial }) => !isDenial)]);
+  const listed = new Set(lines.flatMap((line) => line.entries));
+  // "No known problems" is no new problem. A refuted entry is news, and its title says that it is refuted.
+  const isAbsence = (entry: Entry<R>) => /^(Condition|AllergyIntolerance|Medication.+)$/.test(entry.type) && !entry.negated && !listed.has(entry);
+  // The endpoint gives an order the time of the decision about it. Only that decision is news.
+  const decided = new Set(lines.flatMap(({ medication, entries: history }) => history.filter((entry) =>
+    medication?.decision && entry !== medication.decision.entry && entry.record.recordedMs === medication.decision.entry.record.recordedMs)));
+  const entries = chart.entries.filter((entry) => !isReported(entry) && isNew(entry) && kindOf(entry) && !isAbsence(entry) && !decided.has(entry));
   const groups = groupBy(entries, (entry) => (LISTED_KINDS.some((kind) => kind === kindOf(entry)) ? `${kindOf(entry)} ${entry.source}` : entry));
   return [...draws, ...[...groups.values()].map((group) => eventOf(kindOf(group[0])!, group))]
     .sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind) || b.date.ms - a.date.ms);

@@ -35,7 +35,8 @@ function mergedList<R extends ChartRecord>(chart: Chart<R>, name: ListName, opti
       const index = own[part].findIndex((confirmed) => isSame(confirmed, line) && (part === "past" || hasSameDose(confirmed, line)));
       const target = lines[index];
       if (!target) {
-        lines.push({ ...line, entries, entry: chart.entry(line.entry.recordId)!, medication: undefined });
+        const isOnlyUnconfirmed = name === "medications" && part === "current" && !own.current.some((confirmed) => isSame(confirmed, line));
+        lines.push({ ...line, entries, entry: chart.entry(line.entry.recordId)!, medication: undefined, isOnlyUnconfirmed });
         continue;
       }
       lines[index] = {

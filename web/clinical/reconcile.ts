@@ -19,15 +19,23 @@ const ABSENCES: Record<string, string> = {
 };
 /** The same statements as free text. The patterns match whole names, so "No known allergies except latex" remains an allergy. */
 const ABSENCE_NAMES: [RegExp, string][] = [
-  [/^(nka|none known|no (known )?(current |active |chronic )?(allerg(y|ies)|(home )?medications?|medicines|problems))\.?$/, "all"],
-  [/^keine (bekannten? )?(allergien?|medikation|medikamente|vorerkrankungen)( bekannt)?\.?$/, "all"],
+  [/^(nka|none( known)?|no current problems or disability)\.?$/, "all"],
+  [/^no (known )?(current |active |chronic )?(allerg(y|ies)|(home )?medications?|medicines|(medical |health )?problems?|diagnos[ei]s)( (indicated|known|reported))?\.?$/, "all"],
+  [/^keine( (bekannten? )?(allergien?|medikation|medikamente|(vor)?erkrankungen|diagnosen))?( bekannt)?\.?$/, "all"],
   [/^(nkda|nkma|no (known )?(drug|medication|medicine) allerg(y|ies)|keine (bekannten? )?(arzneimittel|medikamenten)allergien?( bekannt)?)\.?$/, "medication"],
   [/^(nkfa|no (known )?food allerg(y|ies)|keine (bekannten? )?(nahrungs|lebens)mittelallergien?( bekannt)?)\.?$/, "food"],
   [/^no (known )?environmental allerg(y|ies)\.?$/, "environment"],
   [/^no (known )?latex allerg(y|ies)\.?$/, "latex"],
 ];
 const NO_INFORMATION = /^(1287211007|1631000175102|no-\w+-info)$/;
-const NO_INFORMATION_NAME = /^(not on file|(patient )?not asked)$/;
+/** Placeholders, and denials that are too narrow to contradict a list, such as "No cognitive impairment". */
+const NO_INFORMATION_NAME = new RegExp(`^(${[
+  "not on file|(patient )?not asked|keine angaben?",
+  "no ([a-z]+ ){0,2}(data|information)( is)?( applicable| available)?( (about|on) [a-z]+)?",
+  "no (allergies|medications|problems) (documented|recorded|on file)",
+  "(allerg(y|ies)|medications?|problems?)( administ[a-z]+)? (excluded/)?not (available|documented|recorded)",
+  "no (known )?((functional|cognitive) )?impairments?|no known (hospital )?discharge (diagnos[ei]s|medications)",
+].join("|")})\\.?$`);
 /** If the name of a coded absence has one of these words, the record also asserts something. */
 const EXCEPTION = /\b(except|but|apart from|other than|außer|ausser)\b/;
 /** These warnings stay on a line if any of its merged records has them. */
@@ -39,7 +47,9 @@ export const newestFirst = (a: Described, b: Described): number => b.entry.sortM
 
 const standardCodes = ({ title }: Described) => codes(codings(title.concepts).filter(({ system }) => system === SNOMED || system === IPS_ABSENT));
 export const saysNothing = (item: Described): boolean =>
-  standardCodes(item).some((code) => NO_INFORMATION.test(code)) || NO_INFORMATION_NAME.test(fold(item.title.text));
+  standardCodes(item).some((code) => NO_INFORMATION.test(code))
+  // A reaction to a substance about which there is no information still happened.
+  || (NO_INFORMATION_NAME.test(fold(item.title.text)) && !select(item.resource, "reaction.manifestation").length);
 
 /** Returns what a statement such as "No known allergy" covers, or "" for any other record. */
 export function absenceScope(item: Described): string {
@@ -111,7 +121,8 @@ export function lineOf<R extends ChartRecord>(merged: Described<R>[], history: D
 }
 
 /** Builds the line of something that no longer applies. Only the newest record's warnings count. */
-export const pastLine = <R extends ChartRecord>(group: Described<R>[]): ListItem<R> => ({ ...lineOf(group), warnings: group[0].entry.warnings });
+export const pastLine = <R extends ChartRecord>(group: Described<R>[]): ListItem<R> =>
+  ({ ...lineOf(group), warnings: group[0].entry.warnings, isDenial: group.every((item) => hasCode(item, "refuted") || absenceScope(item) !== "") });
 
 /** Collects the lines of one list. */
 export class ListBuilder<R extends ChartRecord> {

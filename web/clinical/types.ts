@@ -216,6 +216,10 @@ export interface ListItem<R extends ChartRecord = ChartRecord> {
   note?: string;
   /** Current and past medications have this. */
   medication?: MedicationState<R>;
+  /** True for a current medication that only unconfirmed records list. A prescriber can stop it. */
+  isOnlyUnconfirmed?: boolean;
+  /** True for a past line that says that the patient did not have something, such as a refuted diagnosis. */
+  isDenial?: boolean;
 }
 
 export type DecisionKind = "stop" | "pause" | "resume" | "change" | "confirm";

@@ -9,7 +9,7 @@ import { short } from "../parts/names.js";
 import { isCutOff } from "../parts/outage.ts";
 import type { ChartContext, PortalItem } from "./context.ts";
 import { badges, type Markup } from "./lines.ts";
-import { availabilityNote } from "./lists.ts";
+import { availabilityNote, pastItems } from "./lists.ts";
 import { confirmedSeries } from "./results.ts";
 
 /** More identifiers than this are behind a disclosure. */
@@ -55,7 +55,7 @@ const group = (label: string, content: unknown): TemplateResult => html`<div><dt
 
 /** Says why the banner has no allergies, or that those shown may not be all. "No known allergy" needs that warning most. */
 export function allergyNote(context: ChartContext, hasChips: boolean): string {
-  const { current, past } = context.chart.allergies;
+  const [{ current }, past] = [context.chart.allergies, pastItems(context, "allergies")];
   const state = context.source.availability("allergies");
   if (isCutOff() && (state === "complete" || state === "partial")) return t(hasChips || past.length ? "chart.incomplete" : "availability.noneShown");
   if (hasChips && state === "complete") return "";

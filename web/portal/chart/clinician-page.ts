@@ -16,6 +16,7 @@ import { PURPOSES } from "../work/asking.js";
 import { idIn, remembered } from "../work/chart-source.js";
 import "../work/note.js";
 import { entitle } from "../work/patient.js";
+import { acceptance } from "./acceptance.ts";
 import { allergyConfirmation } from "./allergy-confirmation.ts";
 import type { KnownIdentity } from "./banner.ts";
 import type { PortalChart } from "./context.ts";
@@ -83,7 +84,7 @@ export class ClinicianPage extends Part implements ChartPage {
 
   async #extend(): Promise<void> {
     const { extensions, error } = await loadExtensions(this).catch((failure: unknown) => ({ extensions: [], error: failure }));
-    [this.#extensions, this.#extensionError] = [[...extensions, allergyConfirmation(this)], error];
+    [this.#extensions, this.#extensionError] = [[...extensions, allergyConfirmation(this), acceptance(this)], error];
     this.#itemActions = (item, isBrief) => this.#extensions.map((extension) => extension.itemActions?.(item, isBrief));
     this.requestUpdate();
   }

@@ -4,6 +4,7 @@ import type { ReactiveControllerHost } from "lit";
 import type { Field } from "../parts/form.ts";
 import { t } from "../parts/language.js";
 import type { Shift } from "../shift/shift.js";
+import "./workspace/texts.ts";
 
 const TYPING_PAUSE_MS = 250;
 const TEXT_CHARS_MIN = 2;
@@ -28,14 +29,19 @@ export class CodeSuggestions {
   #codings: Coding[] = [];
   #query = "";
   #timer = 0;
+  #isCoded = false;
+  /** Whether the entry has had a code, which a new text must not drop unnoticed. */
+  hadCode = false;
 
   constructor(host: ReactiveControllerHost) {
     this.#host = host;
   }
 
   /** Removes the suggestions as soon as the text changes, so that a code never outlives the text for which it was chosen. */
-  search({ fhir }: Shift, kind: string, text: string): void {
+  search({ fhir }: Shift, kind: string, text: string, choice: string): void {
     const query = `${kind} ${text}`;
+    this.#isCoded = query === this.#query && !["", AS_TYPED].includes(choice);
+    this.hadCode ||= this.#isCoded;
     if (query === this.#query) return;
     [this.#query, this.#codings] = [query, []];
     clearTimeout(this.#timer);
@@ -49,9 +55,11 @@ export class CodeSuggestions {
     }, TYPING_PAUSE_MS);
   }
 
-  /** Returns the field with the suggestions, if there are any. It never preselects a code. */
+  /** Returns the suggestions, of which it preselects none. The clinician must also agree before an entry loses its code. */
   fields(): Field[] {
     const choices = this.#codings.map((coding) => ({ value: JSON.stringify(coding), label: coding.display, hint: coding.code }));
-    return choices.length ? [{ name: "coding", type: "radios", label: t("codes.label"), value: AS_TYPED, choices: [...choices, { value: AS_TYPED, label: t("codes.asTyped") }] }] : [];
+    const suggestions: Field = { name: "coding", type: "radios", label: t("codes.label"), value: AS_TYPED, choices: [...choices, { value: AS_TYPED, label: t("codes.asTyped") }] };
+    const agreement: Field = { name: "uncoded", type: "checkbox", label: t("codes.dropped"), hint: t("codes.dropped.hint") };
+    return [...(choices.length ? [suggestions] : []), ...(this.hadCode && !this.#isCoded ? [agreement] : [])];
   }
 }

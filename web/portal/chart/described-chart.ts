@@ -32,7 +32,7 @@ export class DescribedChart<S extends ChartSource = ChartSource> extends SourceE
   /** Describes the records again only if they or the language have changed, because that is the slow step. */
   override willUpdate(): void {
     const { source, extraRecords = NO_RECORDS, hidesSensitive } = this;
-    const inputs = [source, source.records, extraRecords, hidesSensitive, language()];
+    const inputs = [source, source.records, extraRecords, hidesSensitive, language(), source.missingAuthors.join()];
     if (inputs.every((input, index) => input === this.#inputs[index])) return;
     this.#inputs = inputs;
     const records = [...source.records, ...extraRecords];
@@ -43,8 +43,8 @@ export class DescribedChart<S extends ChartSource = ChartSource> extends SourceE
   }
 
   async #showNames(records: PortalRecord[]): Promise<void> {
-    const { session, institution } = this.source;
-    if (!(await loadNames(session, [...records.map((record) => record.source), ...(institution ? [institution.id] : [])]))) return;
+    const { session, institution, missingAuthors } = this.source;
+    if (!(await loadNames(session, [...records.map((record) => record.source), ...missingAuthors, ...(institution ? [institution.id] : [])]))) return;
     this.context = { ...this.context }; // Lines render again only if their context is another object.
     this.requestUpdate();
   }

@@ -47,9 +47,13 @@ export function unconfirmedEntries(context: ChartContext, entries: PortalEntry[]
 export const unconfirmedItems = (context: ChartContext, items: PortalItem[]): Markup =>
   (items.length ? unconfirmedBox(itemLines(context, items)) : nothing);
 
+/** Returns what the patient once had or took. */
+export const pastItems = ({ chart }: ChartContext, name: ListName): PortalItem[] => chart[name].past.filter(({ isDenial }) => !isDenial);
+
 /** Renders what currently applies in a reconciled list. Statements of absence follow the items that they may contradict. */
 export function currentItems(context: ChartContext, name: ListName, lines: unknown = itemLines(context, context.chart[name].current)): TemplateResult {
-  const { current, negated, unconfirmed, contradictions, past, review } = context.chart[name];
+  const { current, negated, unconfirmed, contradictions, review } = context.chart[name];
+  const past = pastItems(context, name);
   const count = current.length + negated.length + unconfirmed.length;
   const onLines = new Set([...current, ...negated].flatMap((item) => item.warnings.map((warning) => warning.text)));
   return html`<div class="current">${lines}</div>

@@ -121,8 +121,9 @@ class NewEntry extends Part {
       .flatMap((field) => (field.name === codedField ? [field, ...this.#suggestions.fields()] : [field]));
     const read = (values: FormValues): Values => Object.fromEntries(fields.map(({ name }) => [name, values.text(name)]));
     const change = (values: FormValues): void => {
+      if (values.text("kind") !== this.values?.kind) this.#suggestions.hadCode = false;
       this.values = read(values);
-      this.#suggestions.search(this.chart.shift, this.values.kind, values.text(this.#kind?.codedField ?? ""));
+      this.#suggestions.search(this.chart.shift, this.values.kind, values.text(this.#kind?.codedField ?? ""), values.text("coding"));
     };
     const extra = fields.some(({ name }) => name === "letter") ? letterCategories(this.chart.shift, this.values?.letter ?? "") : nothing;
     return html`<cs-refusal .error=${this.problem} .retry=${() => this.#loadRecipients()}></cs-refusal>

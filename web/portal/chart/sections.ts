@@ -53,9 +53,9 @@ const completeList = (context: ChartContext, kind: Category, entries: PortalEntr
   html`${entryList(context, entries, hasDays)}${availability(context, kind, !entries.length)}`;
 
 function reconciled(context: ChartContext, name: ListName, action: unknown): TemplateResult {
-  const { past } = context.chart[name];
+  const { past = [], denied = [] } = Object.groupBy(context.chart[name].past, ({ isDenial }) => (isDenial ? "denied" : "past"));
   return html`${card(context, `${name}.current`, currentItems(context, name), action)}
-    ${past.length ? card(context, `${name}.past`, itemLines(context, past)) : nothing}`;
+    ${past.length ? card(context, `${name}.past`, itemLines(context, past)) : nothing}${denied.length ? card(context, "denied", itemLines(context, denied)) : nothing}`;
 }
 
 /** Renders the first few entries, and counts the others. */

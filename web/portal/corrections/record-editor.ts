@@ -2,6 +2,8 @@
 // request, and `#/correct/PATIENT/RECORD` shows it to a clinician who is not a reviewer.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { codes } from "../../clinical/elements.ts";
+import { CodeSuggestions, conceptOf } from "../chart/code-suggestions.ts";
 import { contextOf } from "../chart/context.ts";
 import { entryHeading } from "../chart/lines.ts";
 import { successCallout } from "../parts/callout.ts";
@@ -16,6 +18,8 @@ import { personOf } from "../work/chart-source.js";
 import { banner } from "../work/patient.js";
 import { correctionPatch, type EditableValue, editableValues, ORDER_TYPES, type PatchOperation, withdrawalPatch } from "./record-edits.ts";
 import { t } from "./texts.ts";
+
+const CODED_KINDS: Record<string, string> = { AllergyIntolerance: "allergy", Condition: "problem" };
 
 function fieldOf({ path, label, detail, kind, value, choices = [] }: EditableValue): Field {
   const common = { name: path, label: `${t(`correct.field.${label}`)}${detail && ` (${detail})`}` };
@@ -32,11 +36,14 @@ function changedText({ path, kind, value }: EditableValue, values: FormValues): 
 }
 
 class RecordEditor extends Part {
-  static override properties = { confirmation: { state: true } };
+  static override properties = { confirmation: { state: true }, newName: { state: true } };
   declare shift: Shift;
   /** The patient's account and the record's id. */
   declare path: string[];
   declare confirmation: string | undefined;
+  /** The changed name of an allergy or a problem. */
+  declare newName: string | undefined;
+  readonly #suggestions = new CodeSuggestions(this);
   protected readonly controller = new SourceController(this, () => this.#source);
   #source: ClinicianSource | null = null;
 
@@ -79,10 +86,23 @@ class RecordEditor extends Part {
 
   #correction(record: SourceRecord): unknown {
     const editable = editableValues(record.resource);
-    return editable.length ? form({ button: t("correct.save"), fields: editable.map(fieldOf), submit: (values) => {
+    const kind = CODED_KINDS[record.resource.resourceType];
+    const nameValue = editable.find(({ path }) => kind && path === "/code");
+    this.#suggestions.hadCode ||= codes(record.resource.code).length > 0;
+    const fields = editable.flatMap((value) => (value !== nameValue ? [fieldOf(value)]
+      : [{ ...fieldOf(value), hint: undefined }, ...(this.newName ? this.#suggestions.fields() : [])]));
+    const change = (values: FormValues): void => {
+      if (!nameValue) return;
+      this.newName = changedText(nameValue, values);
+      this.#suggestions.search(this.shift, kind, this.newName, values.text("coding"));
+      this.requestUpdate();
+    };
+    return editable.length ? form({ button: t("correct.save"), fields, change, submit: (values) => {
       const changes = editable.map((value): [EditableValue, string] => [value, changedText(value, values)]).filter(([, text]) => text);
       if (!changes.length) throw new InputError(t("correct.unchanged"));
-      return this.#write(record, correctionPatch(record.resource, changes), "correct.saved");
+      const patch = correctionPatch(record.resource, changes).map((operation) => (operation.op === "add" && operation.path === nameValue?.path
+        ? { ...operation, value: conceptOf(changedText(nameValue, values), values.text("coding")) } : operation));
+      return this.#write(record, patch, "correct.saved");
     } }) : nothing;
   }
 

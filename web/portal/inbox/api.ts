@@ -20,6 +20,8 @@ export interface ItemPart {
   is_late?: boolean;
   previous_value?: string;
   previous_flag?: string;
+  /** The same test's value in the clinician's previous notice. */
+  earlier?: { value: string; flag: string; time_ms: number } | null;
   change: "" | "corrected" | "withdrawn" | "outdated" | "discarded";
   record: string;
   time_ms: number;

@@ -2,7 +2,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { RECORDS_PANEL, requestPanel } from "../chart/open-chart.ts";
-import { criticalBadge } from "../chart/workspace/marks.ts";
+import { criticalBadge, dayAt } from "../chart/workspace/marks.ts";
 import "../chart/workspace/texts.ts";
 import { has, number } from "../parts/language.js";
 import { short } from "../parts/names.js";
@@ -17,6 +17,8 @@ const MINUTES_BY_UNIT = [["day", 1440], ["hour", 60], ["minute", 1]] as const;
 export const kindText = ({ kind }: Item): string => t(has(`today.kind.${kind}`) ? `today.kind.${kind}` : "today.kind.task");
 export const patientText = ({ patient }: Item): string => patient.name || (patient.id ? short(patient.id) : t("today.noChart"));
 export const flagText = (flag: string): string => (has(`today.flag.${flag}`) ? t(`today.flag.${flag}`) : flag);
+/** The gateway writes a decimal point, whereas the chart's values next to it have the reader's decimal sign. */
+export const valueText = (value: string): string => value.replace(/(?<=^[<>=≤≥ -]*\d+)\.(?=\d+( |$))/, number(1.5)[1]);
 export const isResult = ({ kind, review_item: reviewItem }: Item): boolean => kind.endsWith("result") || Boolean(reviewItem);
 export const valuesOf = ({ parts }: Item): ItemPart[] => parts.filter((part) => !part.is_heading);
 export const timeOf = ({ kind }: Item, part: ItemPart): number => (kind === "discharge" ? part.end_ms ?? 0 : part.time_ms);
@@ -45,17 +47,22 @@ export function ageText({ birth_date: birthDate }: Item): string {
 }
 
 /** Renders a value's flag and what has changed. A normal value has no badge. */
-export function flagBadges({ flag, level, change, is_late: isLate }: ItemPart): TemplateResult {
+export function flagBadges({ flag, level, change, is_late: isLate }: ItemPart, isNewFlag = false): TemplateResult {
   const warnings = [
     change && t(`today.change.${change}`), level === "unclear" && t("today.unclear"),
-    level === "unflagged" && !change && t("today.unflagged"), ["abnormal", "unclear"].includes(level ?? "") && flagText(flag), isLate && t("today.late"),
+    level === "unflagged" && !change && t("today.unflagged"), ["abnormal", "unclear"].includes(level ?? "") && (isNewFlag ? t("today.newly", { flag: flagText(flag) }) : flagText(flag)),
+    isLate && t("today.late"),
   ].filter(Boolean);
   return html`${level === "critical" ? criticalBadge() : nothing}${warnings.length ? html`<span class="badge warning">${warnings.join(", ")}</span>` : nothing}`;
 }
 
 function findingLine(part: ItemPart): TemplateResult {
+  const { earlier, previous_value: replacedValue } = part;
+  const unit = /^\S+( .+)$/.exec(part.value)?.[1];
+  const earlierText = unit && earlier?.value.endsWith(unit) ? earlier.value.slice(0, -unit.length) : earlier?.value ?? "";
+  const before = replacedValue ? t("today.previous", { value: valueText(replacedValue) }) : earlier && t("today.earlier", { value: valueText(earlierText), date: dayAt(earlier.time_ms) });
   return html`<span class="finding"><span><bdi class=${part.change === "withdrawn" ? "voided" : ""}>${part.title || t("today.untitled")}</bdi>
-    <bdi class="value">${part.value}</bdi>${part.previous_value ? html`, <bdi>${t("today.previous", { value: part.previous_value })}</bdi>` : nothing}</span>${flagBadges(part)}</span>`;
+    <bdi class="value">${valueText(part.value)}</bdi>${before ? html`, <bdi>${before}</bdi>` : nothing}</span>${flagBadges(part, earlier?.flag === "N")}</span>`;
 }
 
 /** Renders every value that is not normal, and only counts the normal ones. */

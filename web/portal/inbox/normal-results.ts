@@ -8,7 +8,7 @@ import "../parts/refusal.js";
 import { InputError } from "../parts/submission.ts";
 import type { Shift } from "../shift/shift.js";
 import { type Item, type ItemPage, rankedItems } from "./api.ts";
-import { patientText, valuesOf } from "./item.ts";
+import { patientText, valuesOf, valueText } from "./item.ts";
 import type { RankedList } from "./ranked-list.ts";
 import { t } from "./texts.ts";
 
@@ -58,7 +58,7 @@ class NormalResults extends Part {
     };
     return html`<tr><th scope="row"><label class="check"><input type="checkbox" .checked=${!this.#untickedIds.has(item.id)} @change=${toggle}><bdi>${patientText(item)}</bdi></label></th>
       <td class="result">${item.panels.length && valuesOf(item).length > 1 ? html`<bdi class="meta">${item.panels.join(", ")}</bdi>` : nothing}
-        ${valuesOf(item).map(({ title, value }) => html`<span><bdi>${title}</bdi> <b><bdi>${value}</bdi></b></span>`)}</td>
+        ${valuesOf(item).map(({ title, value }) => html`<span><bdi>${title}</bdi> <b><bdi>${valueText(value)}</bdi></b></span>`)}</td>
       <td class="soft">${clockAt(item.parts[0].time_ms || item.changed_ms)}</td></tr>`;
   }
 

@@ -2,13 +2,14 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { distinct, objects, text } from "../../clinical/elements.ts";
+import { rowRange } from "../../clinical/flowsheet.ts";
 import type { SeriesPoint } from "../../clinical/index.ts";
 import type { ChartContext } from "../chart/context.ts";
 import { outsideMark } from "../chart/lines.ts";
-import { rangeText } from "../chart/workspace/flowsheet-table.ts";
 import { clockAt, dayOfValue } from "../chart/workspace/marks.ts";
+import { number } from "../parts/language.js";
 import type { Item, ItemPart } from "./api.ts";
-import { flagBadges, flagText, isFinding, isResult, timeOf, valuesOf } from "./item.ts";
+import { flagBadges, flagText, isFinding, isResult, timeOf, valuesOf, valueText } from "./item.ts";
 import { t } from "./texts.ts";
 
 /** These flags say more than the badge *Critical*: the sender did not call the value critical. */
@@ -35,17 +36,17 @@ export function valuesTable(item: Item, context?: ChartContext): TemplateResult 
   const row = ({ part, point, earlier }: (typeof rows)[number]) => {
     // The numbers of one row share a unit. If either was converted, both keep the unit in which they were recorded.
     const isSameUnit = point && !point.isConverted && !earlier?.isConverted;
-    const replaced = [part.previous_value, part.previous_flag && part.previous_flag !== "N" && flagText(part.previous_flag)].filter(Boolean).join(", ");
+    const replaced = [valueText(part.previous_value ?? ""), part.previous_flag && part.previous_flag !== "N" && flagText(part.previous_flag)].filter(Boolean).join(", ");
     const remarks = [
       part.previous_value && t("today.previous", { value: replaced }), LIMIT_FLAGS.includes(part.flag) && flagText(part.flag), hasSeveralTimes && part.time_ms && clockAt(part.time_ms),
       ...(point?.warnings ?? []).filter(({ code }) => ["status", "specimen", "modifier"].includes(code)).map((warning) => warning.text),
     ].filter(Boolean);
     return html`<tr class=${part.level ?? ""} ?data-finding=${isFinding(part)}>
       <th scope="row"><bdi class=${part.change === "withdrawn" ? "voided" : ""}>${part.title || t("today.untitled")}</bdi></th>
-      <td class="result"><span><bdi class="value">${part.value}</bdi>${flagBadges(part)}</span>${remarks.map((remark) => html`<bdi class="meta">${remark}</bdi>`)}</td>
+      <td class="result"><span><bdi class="value">${valueText(part.value)}</bdi>${flagBadges(part)}</span>${remarks.map((remark) => html`<bdi class="meta">${remark}</bdi>`)}</td>
       <td class="soft">${earlier ? html`<bdi>${isSameUnit ? earlier.amount : earlier.readable}</bdi>${outsideMark(earlier.confirmed)}
         ${earlierDays.length > 1 ? html`<span class="meta">${dayOfValue(earlier)}</span>` : nothing}` : "–"}</td>
-      <td class="soft"><bdi>${(point && (point.isConverted ? point.referenceRange : rangeText({ points: [point] }))) || "–"}</bdi></td></tr>`;
+      <td class="soft"><bdi>${(point && (point.isConverted ? point.referenceRange : rowRange({ points: [point] }, number))) || "–"}</bdi></td></tr>`;
   };
   return html`<table class="item-values"><thead><tr><th scope="col">${t("today.column.test")}</th><th scope="col">${t("today.column.value")}</th>
       <th scope="col">${earlierDays.length === 1 ? earlierDays[0] : t("today.column.earlier")}</th><th scope="col">${t("today.column.range")}</th></tr></thead>

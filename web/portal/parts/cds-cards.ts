@@ -39,7 +39,10 @@ const sourceDate = (date: string): string => (date.length === "YYYY-MM-DD".lengt
 
 function cardView({ summary, indicator, extension }: Card): unknown {
   const { paragraphs = [], records = [], rule, coverage } = extension["consilium.card"];
-  if (coverage === "checked") return html`<div class="cds-checked" lang="en"><b>${summary}</b><p class="soft">${paragraphs.join(" ")}</p></div>`;
+  if (coverage === "checked") {
+    return html`<div class="cds-checked"><b lang="en">${summary}</b>
+      <details class="soft"><summary>${t("cds.checkedScope")}</summary><p lang="en">${paragraphs.join(" ")}</p></details></div>`;
+  }
   const sources = records.map(({ reference, institution = "", recorded = "", date = recorded, confirmed }) =>
     t(confirmed ? "cds.source" : "cds.unconfirmedSource", { type: reference.split("/")[0], institution, date: sourceDate(date) }));
   const version = [rule.name, rule.row && t("cds.row", { row: rule.row }), rule.digest && t("cds.version", { version: rule.digest.slice(0, 12) })];

@@ -31,6 +31,7 @@ function briefText(source: ChartSource, kind: Category, isEmpty: boolean, isFilt
   if (state === "failed" && source.reader === "clinician") return isEmpty ? t("availability.noneLoaded") : "";
   if (state === "loading" || state === "failed") return availabilityText(source, kind, isEmpty, "");
   if (!isEmpty) return "";
+  if (state === "withheld" && source.reader === "clinician" && source.records.length) return t("availability.noneVisible");
   if (state === "withheld" || state === "ended") return t(`availability.${state}.empty`);
   return t(state === "complete" && !isFiltered && !isCutOff() && !standingNotice(kind) ? "availability.none" : "availability.noneShown");
 }

@@ -32,6 +32,8 @@ interface OpenedChart {
   write_basis: boolean;
   incomplete: boolean;
   lost?: boolean;
+  /** The authors of the general records that did not load. */
+  missing_from?: string[];
   /** Whether other institutions' records are still arriving. */
   loading?: boolean;
   /** Whether only the summary's types were opened. */
@@ -150,7 +152,7 @@ export class ClinicianSource extends ChartSource {
     signal.throwIfAborted();
     this.#hasOpened = true;
     this.linkedAccounts = status.linked ?? [];
-    this.exchange = status.exchange;
+    [this.exchange, this.missingAuthors] = [status.exchange, status.missing_from ?? []];
     this.rolePurpose = status.role_purpose ?? "";
     this.isArriving ||= status.loading ?? false;
     this.#applyStatus(status);

@@ -81,6 +81,8 @@ export abstract class ChartSource {
   failure: unknown = null;
   /** Whether other institutions' records are still arriving. No list is complete until they have. */
   isArriving = false;
+  /** The authors of the general records that did not load. Only a clinician's chart knows them. */
+  missingAuthors: string[] = [];
 
   readonly #listeners = new Set<() => void>();
   #running: AbortController | null = null;

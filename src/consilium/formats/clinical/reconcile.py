@@ -33,8 +33,10 @@ _ABSENCES: Final = {
 }
 """Codes that assert an absence, with the allergy category that they cover. `all` covers the whole list."""
 _ABSENCE_NAMES: Final = {
-    r"no (known )?(current |active |chronic )?(allerg(y|ies)|(home )?medications?|medicines|problems)": "all",
-    r"nka|none known|keine (bekannten? )?(allergien?|medikation|medikamente|vorerkrankungen)( bekannt)?": "all",
+    r"nka|none( known)?|no current problems or disability": "all",
+    r"no (known )?(current |active |chronic )?(allerg(y|ies)|(home )?medications?|medicines"
+    r"|(medical |health )?problems?|diagnos[ei]s)( (indicated|known|reported))?": "all",
+    r"keine( (bekannten? )?(allergien?|medikation|medikamente|(vor)?erkrankungen|diagnosen))?( bekannt)?": "all",
     r"nkda|nkma|no (known )?(drug|medication|medicine) allerg(y|ies)": "medication",
     r"keine (bekannten? )?(arzneimittel|medikamenten)allergien?( bekannt)?": "medication",
     r"nkfa|no (known )?food allerg(y|ies)": "food",
@@ -42,6 +44,14 @@ _ABSENCE_NAMES: Final = {
     r"no (known )?environmental allerg(y|ies)": "environment",
     r"no (known )?latex allerg(y|ies)": "latex",
 }
+_NO_INFORMATION_NAME: Final = re.compile(
+    r"not on file|(patient )?not asked|keine angaben?"
+    r"|no ([a-z]+ ){0,2}(data|information)( is)?( applicable| available)?( (about|on) [a-z]+)?"
+    r"|no (allergies|medications|problems) (documented|recorded|on file)"
+    r"|(allerg(y|ies)|medications?|problems?)( administ[a-z]+)? (excluded/)?not (available|documented|recorded)"
+    r"|no (known )?((functional|cognitive) )?impairments?|no known (hospital )?discharge (diagnos[ei]s|medications)"
+)
+"""Matches placeholders, and denials that are too narrow to contradict a list, such as "No cognitive impairment"."""
 _EXCEPTION: Final = re.compile(r"\b(except|but|apart from|other than|außer|ausser)\b")
 """Matches words such as "except". A statement of absence that contains one also asserts that something is present."""
 _NOT_IN_EFFECT: Final = (
@@ -102,7 +112,9 @@ def has_no_information(record: AnyRecord) -> bool:
     is_coded = any(
         re.fullmatch(r"1287211007|1631000175102|no-\w+-info", code) for code in _standard_codes(record)
     )
-    return is_coded or fold(record.name) in ("not on file", "not asked", "patient not asked")
+    is_placeholder = _NO_INFORMATION_NAME.fullmatch(fold(record.name).removesuffix(".")) is not None
+    # A reaction to a substance about which there is no information still happened.
+    return is_coded or (is_placeholder and not select(record.resource, "reaction.manifestation"))
 
 
 def absence_scope(record: AnyRecord) -> str:

@@ -7,7 +7,7 @@ escalated and hidden separately. The ranked list shows them as one item, which b
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime, time
 from typing import Final
 
@@ -17,7 +17,7 @@ from consilium.database import DatabaseTransaction, inbox
 from consilium.formats import strict
 from consilium.formats.clinical.records import fold
 from consilium.formats.results.ranking import LEVELS
-from consilium.gateway.inbox.views import RANKS, ItemView, Member, PartView, Rank
+from consilium.gateway.inbox.views import RANKS, EarlierValue, ItemView, Member, PartView, Rank
 
 DRAW_SPREAD_MS: Final = 30 * 60_000
 """A laboratory may give the tests of one sample slightly different times."""
@@ -93,33 +93,57 @@ def _rank_of(view: ItemView) -> Rank:
     return "normal" if is_normal else "abnormal"
 
 
-def newly_abnormal_ids(transaction: DatabaseTransaction, views: Iterable[ItemView]) -> set[str]:
-    """Return the items with an abnormal value, unless the test's previous notice had the same flag. This blocks.
+def earlier_notices(transaction: DatabaseTransaction, views: Iterable[ItemView]) -> dict[str, inbox.Item]:
+    """Return the test's previous notice for each abnormal value's record, as an item with only that part. This blocks.
 
     Only general records in the same clinician's items count, so the order reveals nothing that was hidden from them.
     """
-    item_ids, items_by_patient = set[str](), dict[str, list[inbox.Item]]()
+    notices, items_by_patient = dict[str, inbox.Item](), dict[str, list[inbox.Item]]()
     for view in views:
-        findings = [part for part in view.parts if part.level in ("critical", "abnormal")]
-        if not findings:
+        if not (_findings(view) and view.patient.id and view.clinician):
             continue
-        if view.patient.id and view.patient.id not in items_by_patient:
+        if view.patient.id not in items_by_patient:
             items_by_patient[view.patient.id] = inbox.of_patient(transaction, bytes.fromhex(view.patient.id))
         known_parts = [
-            part
-            for item in items_by_patient.get(view.patient.id, ())
-            if view.clinician and item.clinician.hex() == view.clinician.id
+            (part, item)
+            for item in items_by_patient[view.patient.id]
+            if item.clinician.hex() == view.clinician.id and not item.review_item
             for part in item.parts
-            if part.value and not part.is_sensitive
+            if part.value and not part.is_sensitive and part.change in ("", "corrected")
         ]
-        for finding in findings:
-            earlier_parts = (
-                part for part in known_parts if part.title == finding.title and part.time_ms < finding.time_ms
-            )
-            previous = max(earlier_parts, key=lambda part: part.time_ms, default=None)
-            if previous is None or previous.flag != finding.flag:
-                item_ids.add(view.id)
-    return item_ids
+        for finding in _findings(view):
+            earlier_parts = [
+                (part, item)
+                for part, item in known_parts
+                if part.title == finding.title and 0 < part.time_ms < finding.time_ms
+            ]
+            if earlier_parts:
+                part, item = max(earlier_parts, key=lambda pair: pair[0].time_ms)
+                notices[finding.record] = replace(item, parts=(part,))
+    return notices
+
+
+def _findings(view: ItemView) -> list[PartView]:
+    return [part for part in view.parts if part.level in ("critical", "abnormal")]
+
+
+def is_newly_abnormal(view: ItemView, notices: Mapping[str, inbox.Item]) -> bool:
+    """Return whether an item has an abnormal value whose test's previous notice did not have the same flag."""
+    return any(
+        part.record not in notices or notices[part.record].parts[0].flag != part.flag
+        for part in _findings(view)
+    )
+
+
+def with_earlier_values(view: ItemView, earlier_parts: Mapping[str, inbox.Part]) -> ItemView:
+    """Add the earlier values, which are given by the record of the value that has followed each."""
+    parts = [
+        replace(part, earlier=EarlierValue(earlier.value, earlier.flag, earlier.time_ms))
+        if (earlier := earlier_parts.get(part.record))
+        else part
+        for part in view.parts
+    ]
+    return replace(view, parts=parts)
 
 
 def sort_key(view: ItemView, *, is_newly_abnormal: bool) -> tuple[int, bytes]:

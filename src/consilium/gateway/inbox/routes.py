@@ -153,11 +153,13 @@ class InboxRoutes:
             named_views = await self._disclose(requester, views, rows, "inbox")
             views = [view for view in named_views if ranking.matches(view, query.search)]
 
+        notices: dict[str, Item] = {}
+
         def sort() -> list[tuple[_Key, ItemView]]:
             with self._database.read() as transaction:
-                new_ids = ranking.newly_abnormal_ids(transaction, views)
+                notices.update(ranking.earlier_notices(transaction, views))
             entries = [
-                (ranking.sort_key(view, is_newly_abnormal=view.id in new_ids), view)
+                (ranking.sort_key(view, is_newly_abnormal=ranking.is_newly_abnormal(view, notices)), view)
                 for view in views
                 if query.rank in (None, view.rank)
             ]
@@ -166,7 +168,9 @@ class InboxRoutes:
             )
 
         entries = await self._database.query(sort)
-        page = [view for _, view in entries[: query.limit]]
+        page = await self._with_earlier_values(
+            requester, [view for _, view in entries[: query.limit]], notices
+        )
         end = entries[query.limit - 1][0] if len(entries) > query.limit else None
         return private_json_response(
             {
@@ -177,6 +181,17 @@ class InboxRoutes:
                 "is_truncated": len(rows) > SCANNED_ITEMS_MAX or scan_end is not None,
             }
         )
+
+    async def _with_earlier_values(
+        self, requester: FhirRequester, views: Sequence[ItemView], notices: dict[str, Item]
+    ) -> list[ItemView]:
+        """Add the earlier values that the requester may still see. The patient may have withheld one since."""
+        record_ids = [part.record for view in views for part in view.parts if part.record in notices]
+        visible_parts = await self._visibility.parts_of(requester, [notices[record] for record in record_ids])
+        earlier_parts = {
+            record: parts[0] for record, parts in zip(record_ids, visible_parts, strict=True) if parts
+        }
+        return [ranking.with_earlier_values(view, earlier_parts) for view in views]
 
     async def _count(self, request: web.Request) -> web.Response:
         requester = await person(request, self._tokens)

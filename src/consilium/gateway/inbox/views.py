@@ -16,6 +16,14 @@ Rank = Literal["critical", "abnormal", "todo", "normal"]
 RANKS: Final[tuple[Rank, ...]] = get_args(Rank)
 
 
+class EarlierValue(msgspec.Struct, frozen=True):
+    """The value of the same test in the clinician's previous notice. The chart may have a later one."""
+
+    value: str
+    flag: str
+    time_ms: int
+
+
 class PartView(msgspec.Struct, frozen=True):
     """One record of an item. `record` is the ledger id of its newest known version.
 
@@ -38,6 +46,7 @@ class PartView(msgspec.Struct, frozen=True):
     needs_reading: bool = False
     is_heading: bool = False
     """In a ranked list, whether the record is a report that only names the panel of the item's values."""
+    earlier: EarlierValue | None = None
 
 
 class Member(msgspec.Struct, frozen=True):

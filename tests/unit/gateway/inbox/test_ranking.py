@@ -100,7 +100,11 @@ async def test_a_value_is_newly_abnormal_unless_its_last_notice_had_the_same_fla
     await practice.receive(result(NOW, 3.9, "H", CREATININE))
     (item,) = practice.items()
     views = ranking.ranked([item_view(b"a", item, item.parts, {}, "")])
-    assert bool(practice.do(ranking.newly_abnormal_ids, views)) == is_new
+    notices = practice.do(ranking.earlier_notices, views)
+    assert ranking.is_newly_abnormal(views[0], notices) == is_new
+    earlier_parts = {record: notice.parts[0] for record, notice in notices.items()}
+    (part,) = ranking.with_earlier_values(views[0], earlier_parts).parts
+    assert (part.value[:3], part.earlier.value[:3], part.earlier.flag) == ("3.9", "1.3", earlier_flag)
 
 
 @pytest.mark.parametrize(

@@ -93,6 +93,7 @@ export default {
   "chart.file": "Datei {name} speichern",
   "chart.file.absent": "Die Datei {name} ist nicht enthalten.",
   "chart.unconfirmed": "Nicht bestätigt",
+  "chart.denied": "Ausgeschlossen oder verneint",
   "chart.outside": "Ohne erfasste Behandlung übermittelt",
   "chart.unconfirmed.why": "Prüfen Sie diese Einträge, bevor Sie sich darauf verlassen.",
   "chart.mayBeIncomplete": "Listen können unvollständig sein: Neue Einträge erscheinen manchmal erst nach einigen Minuten, und Patienten können Einträge aus ihrer Akte heraushalten.",

@@ -93,6 +93,7 @@ export default {
   "chart.file": "Save the file {name}",
   "chart.file.absent": "The file {name} is not included.",
   "chart.unconfirmed": "Not confirmed",
+  "chart.denied": "Ruled out or recorded as absent",
   "chart.outside": "Sent without a recorded treatment",
   "chart.unconfirmed.why": "Check these entries before you rely on them.",
   "chart.mayBeIncomplete": "Lists may be incomplete: new entries can take some minutes to appear, and patients can keep entries out of their chart.",

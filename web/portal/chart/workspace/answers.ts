@@ -19,8 +19,8 @@ export const failureCode = ({ failure }: ClinicianSource): string => (failure as
 const isFinalRefusal = (source: ClinicianSource): boolean => ["policy.denied", ...LOGGED_OUT].includes(failureCode(source));
 
 const institutionsOf = ({ source, sourceName }: ChartContext, isConfirmed?: boolean): string[] =>
-  distinct(source.records.filter(({ isPatientSupplied, confirmed }) => !isPatientSupplied && confirmed === (isConfirmed ?? confirmed)).map((record) => record.source))
-    .map(sourceName).toSorted();
+  distinct(source.records.filter(({ isPatientSupplied, confirmed, resource }) => !isPatientSupplied
+    && (isConfirmed === undefined || (confirmed === isConfirmed && resource.resourceType !== "Patient"))).map((record) => record.source)).map(sourceName).toSorted();
 
 /** Returns the sentences about what is missing. None of them depends on whether restricted records exist. */
 function warningsOf(context: ChartContext): string[] {
@@ -29,15 +29,21 @@ function warningsOf(context: ChartContext): string[] {
   // After an emergency search, the emergency banner says what that search has left out.
   const exchange = purpose === "BTG" && resultFor(shift, patient) ? undefined : source.exchange;
   const isStale = isCutOff() || (source.isOffline && failure);
+  const missing = listed(source.missingAuthors.map(context.sourceName).toSorted());
+  // A hospital can have written in this account, and still keep another one for which the exchange has not searched.
+  const shownNames = institutionsOf(context);
+  const { partly = [], wholly = [] } = Object.groupBy(exchange?.not_searched ?? [], (name) => (shownNames.includes(name) ? "partly" : "wholly"));
   return [
     access !== "open" && t("workspace.ownOnly", { institution: context.sourceName(shift.institution) }),
     access === "open" && ended === "sensitive" && t("source.ended.sensitive"),
     isStale && t("workspace.notUpdated", { time: clockAt(outageSinceMs() ?? source.checkedMs) }),
-    failure && !isStale && t(LOST.has(failureCode(source)) ? "source.lost" : "workspace.failed"),
+    failure && missing && t("workspace.failedFrom", { names: missing }),
+    failure && !isStale && (LOST.has(failureCode(source)) ? t("source.lost") : !missing && t("workspace.failed")),
     rolePurpose && t(rolePurpose === "HPAYMT" ? "source.role.payment" : "source.role"),
     exchange?.doubtful.length && t("source.doubtful", { names: listed(exchange.doubtful) }),
     exchange?.is_unasked && t("source.unasked"),
-    exchange?.not_searched.length && t("source.notSearched", { names: listed(exchange.not_searched) }),
+    wholly.length && t("source.notSearched", { names: listed(wholly) }),
+    partly.length && t("workspace.mayHaveMore", { names: listed(partly) }),
   ].filter((sentence): sentence is string => typeof sentence === "string" && sentence !== "");
 }
 
@@ -45,9 +51,11 @@ function remarksOf(context: ChartContext): string[] {
   const { access, scope, failure, isArriving, loading, progress, checkedMs, rolePurpose, exchange } = context.source as ClinicianSource;
   if (isArriving) return [t("source.arriving")];
   if (loading) return [progress.total ? t("source.loading", { count: progress.total }) : t("availability.loading")];
-  const [names, outside] = [institutionsOf(context), institutionsOf(context, false)];
+  const isIncomplete = failure || isCutOff();
+  const names = institutionsOf(context).filter((name) => isIncomplete || !exchange?.not_searched.includes(name));
+  const outside = institutionsOf(context, false);
   const isGeneralOnly = scope?.general === "all" && scope.sensitive === "none";
-  const answered = failure || isCutOff() || exchange?.not_searched.length ? "workspace.loadedFrom" : "workspace.answered";
+  const answered = isIncomplete ? "workspace.loadedFrom" : "workspace.answered";
   return [
     access !== "open" ? t(`source.${access}.clinician`) : names.length ? t(answered, { names: listed(names), count: names.length, time: clockAt(checkedMs) }) : "",
     access !== "open" || rolePurpose || !scope || (scope.general === "all" && scope.sensitive === "all") ? "" : t(isGeneralOnly ? "workspace.generalOnly" : "workspace.someOnly"),
@@ -67,16 +75,16 @@ export function answersLine(context: ChartContext, controls: unknown = nothing):
 }
 
 /** Renders how many records each source has contributed, the limits of every chart, and the requests to the patient. */
-export function sourcesAndAccess(context: ChartContext): TemplateResult {
+export function sourcesAndAccess(context: ChartContext, acceptanceLinks: unknown): TemplateResult {
   const source = context.source as ClinicianSource;
   const { access, scope, records, failure } = source;
   const scopeKey = scope?.general !== "all" ? "some" : { all: "elsewhere", none: "general", some: "some" }[scope.sensitive];
   const counts = [...Map.groupBy(records, (record) => context.sourceName(record.source))].map(([name, own]) => {
-    const unconfirmedCount = own.filter(({ confirmed }) => !confirmed).length;
+    const unconfirmedCount = own.filter(({ confirmed, resource }) => !confirmed && resource.resourceType !== "Patient").length;
     return html`<li><b><bdi>${name}</bdi></b>: ${t("chart.entries", { count: own.length })}.
       ${unconfirmedCount ? t("workspace.unconfirmedCount", { count: unconfirmedCount }) : nothing}</li>`;
   });
-  return html`<ul>${counts}</ul>
+  return html`<ul>${counts}${acceptanceLinks}</ul>
     <p class="chart-limits">${access === "open" && scope ? t(`request.scope.${scopeKey}`) : nothing} ${t("chart.mayBeIncomplete")}</p>
     ${failure && !isFinalRefusal(source) ? html`<details><summary>${t("source.failed.details")}</summary><cs-refusal .error=${failure}></cs-refusal></details>` : nothing}
     ${source.rolePurpose ? nothing : html`<cs-chart-asking .source=${source}></cs-chart-asking>`}`;

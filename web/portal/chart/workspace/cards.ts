@@ -11,9 +11,9 @@ import { has, locale, t } from "../../parts/language.js";
 import type { ChartContext, PortalItem, PortalRecord } from "../context.ts";
 import { entryDetails, itemDetails } from "../entry.ts";
 import { badges, levelClass, lineBadges, type Markup, outsideMark, sensitiveBadges } from "../lines.ts";
-import { availability, currentItems } from "../lists.ts";
+import { availability, currentItems, pastItems } from "../lists.ts";
 import type { Tab } from "../sections.ts";
-import { dayOfValue, flagWord, shortDay, shortMoment, sparkline } from "./marks.ts";
+import { dayOfValue, flagWord, shortDay, shortMoment, shortTitle, sparkline, unflaggedWord } from "./marks.ts";
 import { perContext } from "./staff-chart.ts";
 
 const PROBLEM_ROWS = 9;
@@ -68,14 +68,14 @@ function itemRow(context: ChartContext, item: PortalItem, heading: TemplateResul
 }
 
 export function problemsCard(context: ChartContext, links: CardLinks = {}): TemplateResult {
-  const { current, past } = context.chart.problems;
+  const [{ current }, past] = [context.chart.problems, pastItems(context, "problems")];
   const shown = rankProblems(current).filter((item, index) => index < PROBLEM_ROWS || isMajor(item));
-  const row = (item: PortalItem) => itemRow(context, item, html`<span><bdi class="name-of ${isMajor(item) ? "" : "minor"}">${item.title}</bdi>${
+  const row = (item: PortalItem) => itemRow(context, item, html`<span><bdi class="name-of ${isMajor(item) ? "" : "minor"}" title=${item.title}>${shortTitle(item)}</bdi>${
     lineBadges(context, brief(item.warnings.filter(({ code, severity }) => severity !== "info" || code !== "status")), item.entry.confirmed)}${sensitiveBadges(item.entries)}</span>
     <bdi class="meta">${sourcesText(context, item)}${item.entries.some(({ date }) => date) ? ` · ${onsetOf(item).iso.slice(0, 4)}` : ""}</bdi>`);
   const rows = html`<ul class="lines">${repeat(shown, ({ key }) => key, row)}</ul>`;
-  const open = opener(links, "problems");
-  return summaryCard("problems.current", t("chart.problems"), currentCount(current.length), link(t("workspace.add"), links.add && (() => links.add!("problem")), t("workspace.addProblem")),
+  const [open, majorCount] = [opener(links, "problems"), current.filter(isMajor).length];
+  return summaryCard("problems.current", t("chart.problems"), currentCount(current.length) + (majorCount ? t("workspace.major", { count: majorCount }) : ""), link(t("workspace.add"), links.add && (() => links.add!("problem")), t("workspace.addProblem")),
     currentItems(context, "problems", rows), [rest("workspace.moreProblems", current.length - shown.length, open), rest("workspace.pastProblems", past.length, open)]);
 }
 
@@ -107,7 +107,7 @@ function medicineRow(context: ChartContext, { item, state, before }: RankedMedic
 
 /** Renders every current medicine, however many there are. */
 export function medicinesCard(context: ChartContext, links: CardLinks = {}): TemplateResult {
-  const { current, past } = context.chart.medications;
+  const [{ current }, past] = [context.chart.medications, pastItems(context, "medications")];
   const rows = html`<ul class="lines">${repeat(rankedMedicines(context), ({ item }) => item.key, (medicine) => medicineRow(context, medicine, links))}</ul>`;
   return summaryCard("medications.current", t("chart.medications"), currentCount(current.length), link(t("workspace.review"), links.reviewMedicines),
     currentItems(context, "medications", rows), [rest("workspace.pastMedicines", past.length, opener(links, "medications"))]);
@@ -115,13 +115,16 @@ export function medicinesCard(context: ChartContext, links: CardLinks = {}): Tem
 
 export const testsOf = ({ chart }: ChartContext, category: Category): Test[] => chart.flowsheet.filter((test) => test.category === category);
 
+const isHistory = ({ chart }: ChartContext, test: Test): boolean => !isAlarming(leadingPoint(test))
+  && codes(chart.entry(latest(test).recordId)?.record.resource.category).some((code) => HISTORY_CATEGORIES.includes(code));
+
 function resultRow(context: ChartContext, test: Test): TemplateResult {
   const point = leadingPoint(test);
   const isNumber = point.amount !== point.readable && !point.isConverted;
   const heading = html`<span><bdi class="name-of">${test.title}</bdi>${outsideMark(point.confirmed)} <bdi class="meta">${isNumber ? test.unit : ""}</bdi>
       ${badges(brief(point.warnings.filter(({ code, severity }) => (point.confirmed || code !== "unconfirmed") && (code !== "incomplete" || severity !== "info"))))}</span>
     <span>${sparkline(test, latest(test).date.ms - TREND_MS)}</span>
-    <bdi class="value ${levelOf(point) === "critical" ? "level-critical" : ""} ${point.value === null ? "in-words" : ""}">${isNumber ? point.amount : point.readable}</bdi><span>${flagWord(point)}</span>`;
+    <bdi class="value ${levelOf(point) === "critical" ? "level-critical" : ""} ${point.value === null ? "in-words" : ""}">${isNumber ? point.amount : point.readable}</bdi><span>${flagWord(point)}${isHistory(context, test) ? nothing : unflaggedWord(point)}</span>`;
   const content = () => html`${point.referenceRange ? html`<p class="meta">${t("chart.range")}: <bdi>${point.referenceRange}</bdi></p>` : nothing}
     ${badges(point.warnings.filter((warning) => !brief(point.warnings).includes(warning)))}${entryDetails(context, context.chart.entry(point.recordId)!, true)}`;
   return html`<li data-record=${point.recordId}><cs-disclosure .heading=${heading} .content=${content}></cs-disclosure></li>`;
@@ -129,9 +132,7 @@ function resultRow(context: ChartContext, test: Test): TemplateResult {
 
 export function resultsCard(context: ChartContext, links: CardLinks = {}): TemplateResult {
   const tests = testsOf(context, "results");
-  const isHistory = (test: Test) => !isAlarming(leadingPoint(test))
-    && codes(context.chart.entry(latest(test).recordId)?.record.resource.category).some((code) => HISTORY_CATEGORIES.includes(code));
-  const measured = tests.filter((test) => !isHistory(test));
+  const measured = tests.filter((test) => !isHistory(context, test));
   const { shown } = cutResults(measured.length ? measured : tests, RESULT_ROWS);
   const omitted = tests.filter((test) => !shown.includes(test));
   const occasions = Map.groupBy(shown, (test) => `${dayOfValue(leadingPoint(test))} · ${context.sourceName(leadingPoint(test).source)}`);
@@ -153,13 +154,14 @@ export function vitalsCard(context: ChartContext, links: CardLinks = {}): Templa
   const newest = tests.map(latest).toSorted((a, b) => b.date.ms - a.date.ms).at(0)?.date;
   const lastSet = tests.filter((test) => latest(test).date.day === newest?.day || levelOf(leadingPoint(test)) === "critical");
   const shown = lastSet.filter((test, index) => index < VITAL_SIGNS || isAlarming(leadingPoint(test)));
+  const areUnflagged = shown.every((test) => levelOf(leadingPoint(test)) === "unflagged");
   const sign = (test: Test) => {
     const point = leadingPoint(test);
     const isNumber = point.amount !== point.readable && !point.isConverted;
     return html`<div data-record=${point.recordId}><dt><bdi>${test.title}</bdi></dt><dd><bdi class="value ${levelClass(point.interpretation)}">${isNumber ? point.amount : point.readable}</bdi>
-      ${isNumber ? test.unit : nothing}${outsideMark(point.confirmed)} ${flagWord(point)} ${point.date.day === newest?.day ? nothing : shortDay(point.date)}</dd></div>`;
+      ${isNumber ? test.unit : nothing}${outsideMark(point.confirmed)} ${flagWord(point)}${areUnflagged || signRank(test) > FIRST_SIGNS.length ? nothing : unflaggedWord(point)} ${point.date.day === newest?.day ? nothing : shortDay(point.date)}</dd></div>`;
   };
-  return summaryCard("vitals", t("chart.vitals"), newest ? shortMoment(newest) : "", link(t("workspace.add"), links.add && (() => links.add!("vitals")), t("workspace.addVitals")),
+  return summaryCard("vitals", t("chart.vitals"), newest ? [shortMoment(newest), ...(areUnflagged ? [t("workspace.unflagged")] : [])].join(" · ") : "", link(t("workspace.add"), links.add && (() => links.add!("vitals")), t("workspace.addVitals")),
     html`${shown.length ? html`<dl class="vital-signs">${shown.map(sign)}</dl>` : nothing}${availability(context, "vitals", !tests.length)}`,
     [rest("workspace.moreSigns", tests.length - shown.length, opener(links, "results", "vitals"))]);
 }

@@ -2,7 +2,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { repeat } from "lit/directives/repeat.js";
-import type { FlowsheetColumn } from "../../../clinical/flowsheet.ts";
+import { type FlowsheetColumn, rowRange } from "../../../clinical/flowsheet.ts";
 import type { SeriesPoint, Test } from "../../../clinical/index.ts";
 import { isAlarming, latest, levelOf } from "../../../clinical/ranking.ts";
 import { number, t } from "../../parts/language.js";
@@ -30,17 +30,6 @@ function flagLetters(point: SeriesPoint): string {
 }
 
 const remarksOf = ({ warnings, confirmed }: SeriesPoint): string[] => warnings.filter(({ code }) => confirmed || code !== "unconfirmed").map(({ text }) => text);
-
-/** Returns the newest recorded range, in the unit of its row. */
-export function rangeText({ points }: Pick<Test, "points">): string {
-  const { low = null, high = null, referenceRange = "", isConverted } = points.findLast((point) => point.referenceRange) ?? {};
-  const [from, to] = [low, high].map((limit) => (limit === null ? "" : number(Number(limit.toPrecision(6)))));
-  // A range that was recorded as "<5" keeps its own words, because its limit is not normal.
-  const comparator = /^[<>]=?/.exec(referenceRange)?.[0];
-  if (isConverted && (comparator || (!from && !to))) return (from || to) && `${comparator}${from || to}`;
-  if (comparator || (!from && !to)) return referenceRange;
-  return from && to ? `${from}–${to}` : from ? `≥ ${from}` : `≤ ${to}`;
-}
 
 class FlowsheetTable extends Part {
   static override properties = { options: { attribute: false }, openPoint: { state: true } };
@@ -100,7 +89,7 @@ class FlowsheetTable extends Part {
       : this.#cell(test, newest, columns.length, `${dayOfValue(newest)} · ${context.sourceName(newest.source)}`);
     return html`<tr><th scope="row" class="test"><label><input type="checkbox" ?disabled=${!test.plots.length} .checked=${plottedKeys.includes(test.key)} @change=${() => togglePlot(test)}>
           <span><bdi>${test.title}</bdi> <bdi class="meta">${test.unit}</bdi></span></label></th>
-        <td class="range"><bdi>${rangeText(test)}</bdi></td><td>${sparkline(test, sinceMs)}</td>${cells}</tr>
+        <td class="range"><bdi>${rowRange(test, number)}</bdi></td><td>${sparkline(test, sinceMs)}</td>${cells}</tr>
       ${entries.map((entry) => html`<tr class="expanded"><td colspan=${columns.length + LEADING_COLUMNS}><div class="lines">
         <div class="heading">${entryHeading(context, entry)}</div><div class="details">${entryDetails(context, entry, true)}</div></div></td></tr>`)}`;
   }

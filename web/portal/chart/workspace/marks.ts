@@ -3,7 +3,8 @@
 import { html, nothing, svg, type TemplateResult } from "lit";
 import { DAY_MS } from "../../../clinical/calendar.ts";
 import { dateFormat } from "../../../clinical/date-formats.ts";
-import type { ClinicalDate, SeriesPoint, Test } from "../../../clinical/index.ts";
+import { fold } from "../../../clinical/elements.ts";
+import type { ClinicalDate, ListItem, SeriesPoint, Test } from "../../../clinical/index.ts";
 import { isAlarming, levelOf } from "../../../clinical/ranking.ts";
 import { icon } from "../../parts/icons.ts";
 import { locale, t } from "../../parts/language.js";
@@ -32,6 +33,14 @@ export const shortMoment = (date: ClinicalDate): string => (date.time && isToday
 /** Returns "11:20", with the day if that is not today. */
 export const clockAt = (ms: number): string => `${isToday(ms) ? "" : `${dayAt(ms)}, `}${formatted(ms, { timeStyle: "short" })}`;
 
+/** Leaves out what a line says twice: a name that another one contains, and a differing text that is also its reaction. */
+export function shortTitle({ title, value }: Pick<ListItem, "title" | "value">): string {
+  const names = title.replaceAll(/ \([^():]+: ["„]([^"“]+)["“]\)/g, (remark, text) => (value.includes(text) ? "" : remark)).replaceAll(/(?<=\w)\((?=\w{3})/g, " (").split(" / ");
+  const isRepeated = (name: string, index: number) =>
+    names.some((other, otherIndex) => (other.length > name.length || otherIndex < index) && ` ${fold(other)} `.includes(` ${fold(name)} `));
+  return names.filter((name, index) => !isRepeated(name, index)).join(" / ");
+}
+
 export const criticalBadge = (): TemplateResult => html`<span class="badge critical with-icon">${icon("critical")}${t("workspace.critical")}</span>`;
 
 /** Renders a value's flag as one word. */
@@ -40,6 +49,10 @@ export function flagWord(point: SeriesPoint): Markup {
   if (levelOf(point) === "critical") return criticalBadge();
   return html`<span class="level-abnormal" title=${point.interpretation!.text}>${t(`workspace.${point.interpretation!.direction ?? "abnormal"}`)}</span>`;
 }
+
+/** Marks a value that may be abnormal, because neither a flag nor a range says that it is normal. */
+export const unflaggedWord = (point: SeriesPoint): Markup =>
+  (levelOf(point) === "unflagged" ? html`<span class="unflagged" title=${t("workspace.unflagged.hint")}>${point.interpretation?.text || t("workspace.unflagged")}</span>` : nothing);
 
 /** Draws the shape of a test's last values since a time. The flowsheet has the numbers. */
 export function sparkline(test: Test, sinceMs = -Infinity): Markup {

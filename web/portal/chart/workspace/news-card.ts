@@ -32,6 +32,10 @@ const newsOf = perContext((context) => {
   if (newEvents.length >= EVENT_ROWS) return { events: newEvents, newCount: newEvents.length };
   const isRecent = latestPeriod(chart, Date.now());
   const earlier = chartEvents(chart, (entry) => (newEvents.length ? isRecent(entry) && !isNew(context, entry) : isRecent(entry) || isNew(context, entry)));
+  if (earlier.length < EVENT_ROWS) {
+    const isInPeriodBefore = latestPeriod(chart, chart.entries.find((entry) => entry.date && !isRecent(entry))?.sortMs ?? -Infinity);
+    earlier.push(...chartEvents(chart, (entry) => isInPeriodBefore(entry) && !isRecent(entry) && !isNew(context, entry)).slice(0, EVENT_ROWS - earlier.length));
+  }
   return { events: newEvents.length ? [...newEvents, ...earlier.slice(0, EVENT_ROWS - newEvents.length)] : earlier, newCount: newEvents.length };
 });
 

@@ -10,7 +10,8 @@ import { isCutOff } from "../../parts/outage.ts";
 import { allergyNote, identifierText, identityOf, type KnownIdentity } from "../banner.ts";
 import type { ChartContext, PortalItem } from "../context.ts";
 import { badges, outsideMark } from "../lines.ts";
-import { fullDay, hasDay, shortDay } from "./marks.ts";
+import { pastItems } from "../lists.ts";
+import { fullDay, hasDay, shortDay, shortTitle } from "./marks.ts";
 import { perContext } from "./staff-chart.ts";
 
 const isHighRisk = ({ warnings }: PortalItem): boolean => warnings.some(({ severity }) => severity === "critical");
@@ -20,18 +21,22 @@ function chip(context: ChartContext, item: PortalItem, style: string, detail = "
   const details = [detail, reporter && !item.title.includes(reporter) && `(${reporter})`].filter(Boolean).join(" ");
   return html`<span class="chip ${style}" title="${item.date.day} · ${item.sources.map(context.sourceName).join(", ")}">${isHighRisk(item)
     ? html`${icon("alert")}<span class="hidden">${t("workspace.highRisk")}</span>` : nothing}
-    <bdi class="name-of">${item.title}</bdi>${outsideMark(item.entry.confirmed)}${details ? html` <bdi>${details}</bdi>` : nothing}</span>`;
+    <bdi class="name-of">${style === "flag" ? item.title : shortTitle(item)}</bdi>${outsideMark(item.entry.confirmed)}${details ? html` <bdi>${details}</bdi>` : nothing}</span>`;
 }
 
 function allergies(context: ChartContext): TemplateResult {
-  const { current, negated, past, contradictions } = context.chart.allergies;
+  const { current, negated, contradictions } = context.chart.allergies;
+  const past = pastItems(context, "allergies");
   // "No known allergy" must not appear beside an allergy.
   const chips = current.length ? current.toSorted((a, b) => Number(isHighRisk(b)) - Number(isHighRisk(a))).map((item) => chip(context, item, "allergy", item.value))
     : negated.map((item) => chip(context, item, "", item.warnings.map((warning) => warning.text).join(" · ")));
+  // A reaction can recur although its record is inactive.
+  chips.push(...past.map((item) => chip(context, { ...item, title: t("workspace.formerAllergy", { name: item.title }) }, "", item.value)));
   const state = context.source.availability("allergies");
-  const isEmpty = !chips.length && !past.length;
+  const isEmpty = !chips.length;
   const note = isEmpty && state === "complete" && !isCutOff() ? t("workspace.noAllergies")
-    : isEmpty && (state === "failed" || (isCutOff() && ["complete", "partial"].includes(state))) ? t("availability.noneLoaded") : allergyNote(context, chips.length > 0);
+    : isEmpty && (state === "failed" || (isCutOff() && ["complete", "partial"].includes(state))) ? t("availability.noneLoaded")
+    : isEmpty && state === "withheld" && context.source.records.length ? t("availability.noneVisible") : allergyNote(context, chips.length > 0);
   return html`<div data-section="allergies"><dt>${t("chart.allergies")}</dt><dd>${chips}
     <span class="soft ${state === "loading" ? "busy" : ""}">${note} ${contradictions.length ? t("chart.contradictory") : nothing}</span></dd></div>`;
 }

@@ -9,6 +9,7 @@ import { actionButton } from "../../parts/action-button.ts";
 import { icon } from "../../parts/icons.ts";
 import { t } from "../../parts/language.js";
 import "../../records/chart-reason.ts";
+import { ACCEPTANCE_PANEL, deliveriesOf } from "../acceptance.ts";
 import type { ChartContext } from "../context.ts";
 import "../emergency-banner.ts";
 import type { ChartAction, PanelValues } from "../extensions.ts";
@@ -16,7 +17,7 @@ import { entryList } from "../lists.ts";
 import { bannerItems, card, ofCategory, optionalCard, searchResults, section, type Tab, timeline } from "../sections.ts";
 import { answersLine, failureCode, releaseNotices, sourcesAndAccess } from "./answers.ts";
 import { type CardLinks, link, medicinesCard, problemsCard, rankedMedicines, resultsCard, vitalsCard } from "./cards.ts";
-import { menu, shortDay } from "./marks.ts";
+import { clockAt, menu, shortDay } from "./marks.ts";
 import { navigation } from "./navigation.ts";
 import "./news-card.ts";
 import type { OpenItems } from "./open-items.ts";
@@ -154,10 +155,15 @@ class Workspace extends StaffChart {
   #status(): TemplateResult {
     const { context, source, openDetails } = this;
     const lacksConsent = source.access !== "open" && !source.rolePurpose;
-    const controls = html`${lacksConsent ? [this.#detailsLink("sources", t("workspace.request")), this.#emergencyLink("")] : nothing}${this.#detailsLink("sources")}`;
+    const deliveries = this.additions.actions?.some(({ id }) => id === ACCEPTANCE_PANEL) ? deliveriesOf(source) : [];
+    const acceptanceLinks = deliveries.map((records) => html`<li>${link(
+      t("workspace.delivery", { count: records.length, name: context.sourceName(records[0].source), date: clockAt(records[0].recordedMs) }),
+      () => this.additions.openPanel?.(ACCEPTANCE_PANEL, { records: records.map(({ recordId }) => recordId).join() }))}</li>`);
+    const controls = html`${lacksConsent ? [this.#detailsLink("sources", t("workspace.request")), this.#emergencyLink("")] : nothing}
+      ${deliveries.length ? this.#detailsLink("sources", t("workspace.acceptLink")) : nothing}${this.#detailsLink("sources")}`;
     const details = (name: string, content: unknown) => html`<section class="card chart-details" data-section=${name} ?hidden=${openDetails !== name}>
       <header><h2>${t(`workspace.show.${name}`)}</h2></header><div>${content}</div></section>`;
-    return html`${answersLine(context, controls)}${details("sources", sourcesAndAccess(context))}
+    return html`${answersLine(context, controls)}${details("sources", sourcesAndAccess(context, acceptanceLinks))}
       ${openDetails === "contacts" ? details("contacts", detailsAndContacts(context, this.known)) : nothing}`;
   }
 

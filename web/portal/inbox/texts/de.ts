@@ -58,6 +58,8 @@ export default {
   "today.column.patient": "Person",
   "today.column.time": "Entnommen",
   "today.comment": "Kommentar: {comment}",
+  "today.earlier": "zuvor {value} ({date})",
+  "today.newly": "neu {flag}",
   "today.previous": "zuerst gemeldet als {value}",
   "today.openChart": "Akte öffnen",
   "today.openItem": "Seite des Eintrags öffnen",

@@ -58,6 +58,8 @@ export default {
   "today.column.patient": "Patient",
   "today.column.time": "Taken",
   "today.comment": "Comment: {comment}",
+  "today.earlier": "was {value} ({date})",
+  "today.newly": "newly {flag}",
   "today.previous": "first reported as {value}",
   "today.openChart": "Open chart",
   "today.openItem": "Open the item's page",

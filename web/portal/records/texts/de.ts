@@ -1,6 +1,7 @@
 export default {
   "availability.none": "Nichts dokumentiert.",
   "availability.noneShown": "Es werden keine Einträge angezeigt.",
+  "availability.noneVisible": "Keine in den Einträgen, die Sie sehen. Zurückgehaltene Einträge können welche enthalten.",
   "availability.noneLoaded": "Keine in den geladenen Einträgen.",
   "availability.notice": "Diese Liste ist möglicherweise unvollständig. Neue Einträge erscheinen mitunter erst nach einigen Minuten, und jede Person kann Einträge in ihrer Akte ablehnen.",
   "availability.loading": "Wird geladen …",

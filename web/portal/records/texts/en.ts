@@ -1,6 +1,7 @@
 export default {
   "availability.none": "None recorded.",
   "availability.noneShown": "No entries are shown.",
+  "availability.noneVisible": "None in the records that you can see. Withheld records may have some.",
   "availability.noneLoaded": "None in the records that loaded.",
   "availability.notice": "This list may be incomplete. New entries can take some minutes to appear, and patients can keep entries out of their chart.",
   "availability.loading": "Loading …",

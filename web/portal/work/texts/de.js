@@ -118,6 +118,7 @@ export default {
   "cds.critical": "Kritisch",
   "cds.warning": "Warnung",
   "cds.info": "Hinweis",
+  "cds.checkedScope": "Ein Risiko ist nicht ausgeschlossen. Umfang der Prüfung ansehen.",
   "cds.limits": "Was nicht geprüft wurde",
   "cds.retry": "Erneut prüfen",
   "cds.source": "Quelle: Eintrag ({type}) von {institution}, {date}",

@@ -118,6 +118,7 @@ export default {
   "cds.critical": "Critical",
   "cds.warning": "Warning",
   "cds.info": "Information",
+  "cds.checkedScope": "There may still be a risk. See what was checked.",
   "cds.limits": "What was not checked",
   "cds.retry": "Check again",
   "cds.source": "Source: {type} record from {institution}, {date}",

@@ -30,8 +30,8 @@ INBOX_PATIENTS: Final = (
     (Person("Daphne", "Petrakis", date(1952, 8, 19), "female"), "INR", (1.1, 4.6)),
     (Person("Jonas", "Mbeki", date(1967, 2, 11), "male"), "Creatinine", (1.1, 2.4)),
     (Person("Lucille", "Tanner", date(1980, 10, 5), "female"), "Hemoglobin", (12.4, 8.9)),
-    (Person("Elena", "Navarro", date(1963, 5, 27), "female"), "HbA1c", (8.4, 9.1)),
-    (Person("Carl", "Dunmore", date(1971, 9, 30), "male"), "ALT", (74, 88)),
+    (Person("Elena", "Navarro", date(1963, 5, 27), "female"), "Urea nitrogen", (18, 41)),
+    (Person("Carl", "Dunmore", date(1971, 9, 30), "male"), "ALT", (24, 88)),
 )
 ALLERGENS: Final = {
     "764146007": "Penicillin",

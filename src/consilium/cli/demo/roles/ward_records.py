@@ -100,11 +100,11 @@ class Feed:
         self._entries.append({"fullUrl": url, "resource": resource, "request": request})
         return {"reference": url}
 
-    def order(self, name: str, doctor: bytes) -> Resource:
+    def order(self, name: str, doctor: bytes, days_ago: float = 0.1) -> Resource:
         """Add a doctor's order for a test or a panel, and return the element that links a result to it."""
         code = _concept(LOINC, PANELS[name][0] if name in PANELS else TESTS[name][0], name)
         order = self.add(
-            "ServiceRequest", status="active", intent="order", authoredOn=self.time(0.1), code=code,
+            "ServiceRequest", status="active", intent="order", authoredOn=self.time(days_ago), code=code,
             category=[_concept(SNOMED, "108252007")], requester={"reference": f"Practitioner/{doctor.hex()}"},
         )  # fmt: skip
         return {"basedOn": [order]}
@@ -200,7 +200,9 @@ def _add_practice(feed: Feed) -> None:
 
 
 def _add_stay(feed: Feed) -> None:
-    discharged = feed.time(DISCHARGED_DAYS_AGO)
+    discharged = feed.time(
+        DISCHARGED_DAYS_AGO - 0.1
+    )  # After a full week, the inbox would treat it as history.
     stay = feed.add(
         "Encounter", status="finished", period={"start": feed.time(ADMITTED_DAYS_AGO + 0.1), "end": discharged},
         reasonCode=[{"text": "Decompensated heart failure"}],
@@ -230,7 +232,7 @@ def _add_stay(feed: Feed) -> None:
 def inbox_feed(account: bytes, doctor: bytes, now: datetime, test: str, values: tuple[float, float]) -> Feed:
     """Return a result that has become abnormal, its earlier value, and six normal results from separate draws."""
     feed = Feed(account, now)
-    feed.result(test, values[0], 60)
+    feed.result(test, values[0], 5, **feed.order(test, doctor, 6))
     feed.result(test, values[1], 0.02, **feed.order(test, doctor))
     for index, name in enumerate(("Sodium", "Calcium", "TSH", "Platelets", "White cells", "Glucose")):
         feed.result(name, TESTS[name][4][4] or 0, 0.3 * (index + 1), **feed.order(name, doctor))
