@@ -112,6 +112,7 @@ class BackupService:
         is_configured = bool(self._config.backup.target)
         return {
             "configured": is_configured,
+            "latest_ms": self._recorded_status.latest_ms or None,
             "verified_ms": self._recorded_status.verified_ms or None,
             "warning": (self._overdue_warning or self._missing_keys_warning or self._upgrade_warning)
             if is_configured

@@ -16,7 +16,7 @@ import aiohttp
 import pytest
 import pytest_asyncio
 from msgspec.structs import replace
-from playwright.async_api import Page, expect
+from playwright.async_api import Page, Route, expect
 from typer.testing import CliRunner
 
 from consilium.appkit import DemoSite, care
@@ -385,6 +385,20 @@ async def explore_and_monitor(demo: Demo, visitor: Visitor, tmp_path: Path) -> N
     await page.get_by_role("link", name="Validators").click()
     await expect(page.locator("cs-history-plot canvas")).to_have_count(5)
     await expect(page.get_by_role("cell", name="Connected")).to_have_count(4)
+    last_backup = page.locator(".key-figures > div", has_text="Last backup")
+    await expect(last_backup).to_contain_text("Not set up")
+
+    async def report_a_backup(route: Route) -> None:
+        response = await route.fetch()
+        monitor = await response.json()
+        assert monitor["backup"]["latest_ms"] is None
+        monitor["backup"] |= {"configured": True, "latest_ms": 1_700_000_000_000}
+        await route.fulfill(response=response, json=monitor)
+
+    await visitor.intercept("**/monitor?*", report_a_backup)
+    await demo.reopen(visitor, "monitor")
+    await expect(last_backup).to_contain_text("2023")
+    await page.unroute_all(behavior="wait")
     await visitor.look("console-monitor")
     await page.get_by_role("link", name="Review queue").click()
     await page.get_by_role("link", name="Open (0)").wait_for()

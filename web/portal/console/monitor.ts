@@ -1,4 +1,4 @@
-// The validators, their lag, replication over time, and the background jobs. `#/monitor/24` shows the last 24 hours.
+// The validators, their lag, replication over time, the last backup, and the background jobs. `#/monitor/24` shows the last 24 hours.
 
 import { html, nothing } from "lit";
 import { formatTime, keyFigures, number, t, tag, worklist, WorkPage } from "../parts/kit.ts";
@@ -15,6 +15,7 @@ interface Monitor {
   height: number;
   validators: Validator[];
   replication: { factor?: number; under_replicated?: number };
+  backup: { configured: boolean; latest_ms?: number | null; verified_ms: number | null; warning: string };
   points: Point[];
   jobs: Job[];
   names: Names;
@@ -36,8 +37,9 @@ class MonitorPage extends WorkPage {
   }
 
   override view(): unknown {
-    const { healthy, reason, height, validators, replication: { factor, under_replicated: short }, points } = this.#monitor;
+    const { healthy, reason, height, validators, replication: { factor, under_replicated: short }, backup, points } = this.#monitor;
     const connected = validators.filter((one) => one.connected).length;
+    const backupTime = (timeMs?: number | null) => (timeMs ? formatTime(timeMs) : t(backup.configured ? "monitor.noBackup" : "monitor.noBackupTarget"));
     return html`${reason ? html`<p class="inset-text">${t(healthy ? "monitor.warning" : "monitor.unhealthy")} <span lang="en">${reason}</span>
         <a href="#/network">${t("monitor.remedy")}</a></p>` : nothing}
       ${keyFigures([
@@ -45,6 +47,8 @@ class MonitorPage extends WorkPage {
         { label: t("monitor.connected"), value: t("monitor.of", { count: connected, total: validators.length }), tone: connected < validators.length ? "bad" : "good" },
         { label: t("monitor.factor"), value: factor === undefined ? "–" : number(factor) },
         { label: t("monitor.under_replicated"), value: short === undefined ? "–" : number(short), tone: short ? "warning" : "neutral" },
+        { label: t("monitor.backup"), value: backupTime(backup.latest_ms), tone: backup.latest_ms && !backup.warning ? "good" : "warning" },
+        { label: t("monitor.verifiedBackup"), value: backupTime(backup.verified_ms) },
       ])}
       <h2>${t("monitor.history")}</h2>
       <nav class="tabs" aria-label=${t("monitor.period")}>${PERIODS_HOURS.map((hours) => html`

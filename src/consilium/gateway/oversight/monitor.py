@@ -26,6 +26,7 @@ async def read_monitor(context: Context, request: Request) -> dict[str, Any]:
     jobs = await context.database.query(overview_in, context.database.backend, node_jobs(status))
     return {
         **{name: status[name] for name in ("healthy", "reason", "height", "validators", "replication")},
+        "backup": status["backup"],
         "points": (await rpc.call("node.history", since_ms=since_ms))["points"],
         "jobs": msgspec.to_builtins(jobs),
         "names": await known_names(context, status),

@@ -37,6 +37,7 @@ from consilium.applications.prescription.workflows.dispensing import DispenseInp
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
+    require_not_withdrawn,
 )
 from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
 from consilium.ledger.api import Refused
@@ -178,6 +179,7 @@ async def fill(desk: Desk, request: Filling) -> Shown:
     )
 
     async def dispense(status: SlipStatus, outbox_store: Keep) -> SlipStatus:
+        require_not_withdrawn(status)
         _require_newest(status, request.number)
         await stop_checks.require_not_stopped(desk, await dispensing_point.with_text(status))
         if not request.packs:

@@ -15,6 +15,7 @@ from consilium.applications.prescription.model.document import Text, sign_text
 from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.tests.client_fixtures import Town, town
 from consilium.applications.prescription.workflows import prescribing
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory import network
@@ -47,6 +48,27 @@ async def test_a_partial_fill_is_recorded_once_and_releases_the_remainder(databa
         assert (back.seen.left, back.is_last) == ("60", False)
         whole = await staff.fill(at, staff.Filling(code, back.number))
         assert (whole.seen.state, whole.seen.left) == ("filled", "0")
+
+
+@pytest.mark.parametrize(
+    ("withdraw", "reason"), [(client.cancel, "cancelled.*doctor has stopped"), (client.hold, "on_hold")]
+)
+async def test_dispensing_an_opened_prescription_says_that_the_doctor_has_stopped_it(
+    database, withdraw, reason
+) -> None:
+    async with counter(database) as (here, at):
+        paper = (await here.issue()).slip
+        shown = await staff.fill(at, staff.Filling(paper.code, 0, "20"))
+        await withdraw(here.clinic, paper)
+        with pytest.raises(Refused, match=reason):
+            await staff.fill(at, staff.Filling(paper.code, shown.number))
+
+        # A command that began before the stop must not mistake it for another counter's dispensing.
+        dispensing_point = DispensingPoint.at(at)
+        with pytest.raises(Refused, match=reason):
+            await dispensing_point.dispense(
+                paper.code, lambda status, keep: client.fill(at.session, status, keep=keep)
+            )
 
 
 async def test_a_remote_order_is_listed_as_held_until_it_is_released(database) -> None:

@@ -50,6 +50,8 @@ from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import IDENTITY_SYSTEM, Outbox, RefusedByLedger, Session, Wallet, is_erased
 from consilium.ledger.api import Refused
 
+CANCELLED_DETAIL: Final = "its doctor has stopped it, unless the patient or a pharmacy cancelled it"
+"""The ledger does not record who cancelled a prescription."""
 HELD_ELSEWHERE_CODES: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
 """The errors to which the holding pharmacy's name is added."""
 REPEAT_WINDOW_MS: Final = 60_000
@@ -134,6 +136,16 @@ def prompt_for_slip(slip: SlipOption = None) -> str:
 # --- operations -------------------------------------------------------------------------------------------------------
 
 
+def require_not_withdrawn(status: SlipStatus) -> None:
+    """Raise the ledger's refusal if a prescription is cancelled, replaced or on hold."""
+    if status.state.state == "cancelled":
+        raise contract.CANCELLED(CANCELLED_DETAIL)
+    if status.state.state == "replaced":
+        raise contract.REPLACED()
+    if status.state.stopped:
+        raise contract.ON_HOLD()
+
+
 @dataclass(frozen=True, slots=True)
 class DispensingPoint:
     """A session, the saved slips and an output channel for operating on prescriptions.
@@ -172,6 +184,7 @@ class DispensingPoint:
                 _, summary = await self.save(
                     status
                 )  # the user has now been warned, so a repeat is deliberate
+                require_not_withdrawn(status)
                 raise GIVEN_MEANWHILE(status_text.short_status(summary))
             return await perform(status, outbox_store)
 
@@ -390,6 +403,8 @@ class DispensingPoint:
             )
             raise
         except Refused as refusal:
+            if refusal.code == contract.CANCELLED.code:
+                refusal.detail = CANCELLED_DETAIL
             if refusal.code in HELD_ELSEWHERE_CODES:
                 status = await client.look(self.session, slip)
                 if status.state.pharmacy is not None:

@@ -70,6 +70,7 @@ class Booking extends Page {
     this.#needsAccount = await isStrictNode();
     if (this.home) this.#fillIn().catch(() => {}); // The patient can still type the details.
     if (this.preset) return this.#usePreset();
+    if (this.moving) [this.country, this.province = ""] = this.moving.visit.region.split("-");
     const ids = this.moving ? [this.moving.visit.clinic] : await clinics(this.session);
     this.clinics = await Promise.all(ids.map(async (id) => ({ id, name: calledText(await nameOf(this.session, id)) })));
     this.clinic ||= ids.find((id) => id === this.path[0]) ?? (ids.length === 1 ? ids[0] : "");
@@ -104,7 +105,9 @@ class Booking extends Page {
   }
 
   get #region() {
-    return regionOf(this.country, this.province);
+    const [chosen, previous] = [regionOf(this.country, this.province), this.moving?.visit.region];
+    // The form cannot express every region, such as DE-BY.
+    return previous && (this.#choice.is_in_person || previous.startsWith(`${chosen}-`)) ? previous : chosen;
   }
 
   async #find() {
@@ -139,7 +142,7 @@ class Booking extends Page {
     return html`<form class="search" @submit=${(event) => event.preventDefault()} @change=${(event) => this.#changed(event.currentTarget)}>
         <label>${t("booking.clinic")}<select name="clinic" required>${this.clinics.length > 1 ? html`<option value=""></option>` : nothing}
           ${this.clinics.map(({ id, name }) => html`<option value=${id} ?selected=${id === this.clinic}>${name}</option>`)}</select></label>
-        ${regionFields(this.country, this.province)}
+        ${this.moving && this.#choice.is_in_person ? html`<p>${this.#choice.place}</p>` : regionFields(this.country, this.province)}
       </form>
       <cs-refusal .error=${this.problem}></cs-refusal>
       <div role="status">${this.isBusy ? html`<p class="busy">${t("shell.loading")}</p>` : this.hours ? this.#hours(this.hours) : nothing}</div>`;

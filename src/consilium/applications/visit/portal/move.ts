@@ -12,7 +12,7 @@ import { dayAndTime } from "./times.js";
 /** The appointment that a booking replaces. `visit` is its state on the ledger. */
 export interface Move {
   slip: Slip;
-  visit: { clinic: string; from_ms: number };
+  visit: { clinic: string; from_ms: number; region: string };
   practitioner: string;
   choice: Choice;
 }

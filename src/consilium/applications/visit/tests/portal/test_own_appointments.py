@@ -87,6 +87,13 @@ async def test_two_devices_and_a_guardian(
         )
         await expect(cards).to_have_count(4)
 
+        # The browser's language suggests Britain, but an appointment in person stays in its own region.
+        await cards.filter(has_text="In person").get_by_role("link").click()
+        await page.get_by_role("link", name="Move to another time").click()
+        await expect(page.get_by_role("button", name=re.compile(r"\d\d:\d\d"))).to_have_count(4)
+        await expect(page.get_by_label("Where will you be")).to_have_count(0)
+        await reopen(phone, "visits")
+
         # The new slot is taken at the last moment, so she keeps the old one. Her second attempt succeeds.
         await cards.filter(has_text="By video").get_by_role("link").click()
         await page.get_by_role("link", name="Move to another time").click()
