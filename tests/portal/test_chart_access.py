@@ -186,6 +186,8 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals,
     async with endpoint_with(cluster, CLINIC, lee):
         await open_chart(visitor, cluster)
         pages = [one.page for one in (visitor, patient, guardian, guest)]
+        for reader_at_home in (patient, guardian):
+            await reader_at_home.turn_to("records/allergies")
         for page in pages:
             await allergies(page).get_by_text("Penicillin").wait_for()
 
@@ -206,6 +208,8 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals,
         for name in ("Warfarin", "Digoxin"):
             line = section(visitor.page, "medications.current").locator("li", has_text=name)
             await line.get_by_role("img", name="Sent without a recorded treatment").wait_for()
+        for reader_at_home in (patient, guardian):
+            await reader_at_home.turn_to("medicines")
         for page in pages[1:]:
             unconfirmed = section(page, "medications.current").locator(".unconfirmed")
             for name in ("Warfarin", "Digoxin"):
@@ -214,7 +218,7 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals,
                 )
             can_decide = page in (patient.page, guardian.page)
             assert await unconfirmed.get_by_role("button", name="Hide").count() == (2 if can_decide else 0)
-        await patient.look("home-unconfirmed")
+        await patient.look("medicines-unconfirmed")
 
         for name, action in (("Warfarin", "Confirm"), ("Digoxin", "Hide")):
             line = section(patient.page, "medications.current").locator("li", has_text=name)
@@ -233,6 +237,7 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals,
         for page in (visitor.page, guardian.page, guest.page):
             await section(page, "medications.current").locator(".current").get_by_text("Digoxin").wait_for()
 
+        await guardian.turn_to("records/allergies")
         await representation.dismiss(ada, mother.identity)
         await section(guardian.page, "allergies.current").get_by_text("Your access has ended").wait_for()
         assert await guardian.page.get_by_text("Penicillin").count() == 0

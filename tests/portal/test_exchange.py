@@ -131,7 +131,6 @@ async def register_mirela(visitor: Visitor) -> None:
 
 async def agree_at_the_desk(visitor: Visitor) -> None:
     page = visitor.page
-    await page.get_by_role("button", name="Sharing").click()
     await page.get_by_text("The patient has not been asked.").wait_for()
     await page.get_by_label("Yes, and some sensitive records").check()
     await page.get_by_label("Who may read the sensitive records?").select_option(label="Harbour")
@@ -150,6 +149,9 @@ async def agree_at_the_desk(visitor: Visitor) -> None:
     check_again = page.get_by_role("button", name="Check again").click
     await eventually(visitor, check_again, page.get_by_text("Same person"))
     await visitor.look("exchange-desk")
+    for width in (1024, 1440):
+        await visitor.check_width("exchange-desk", width)
+        await visitor.take_picture(f"exchange-desk-{width}")
     receipt = await printed_text(visitor, "Print the receipt", "exchange-receipt")
     assert all(text in receipt for text in ("Recorded: I agree.", "records about HIV", "Rosa", "Folder 7"))
 

@@ -1,4 +1,4 @@
-// The small parts that the workspace's pages share: short dates, flags, sparklines and menus.
+// The small parts that the workspace's pages share: short dates, flags and sparklines.
 
 import { html, nothing, svg, type TemplateResult } from "lit";
 import { DAY_MS } from "../../../clinical/calendar.ts";
@@ -68,21 +68,4 @@ export function sparkline(test: Test, sinceMs = -Infinity): Markup {
   const [xs, ys] = [scaled(points.map(({ date }) => date.ms), width), scaled([...points.map(({ value }) => value!), ...limits].map((value) => -value), height)];
   return html`<svg class="sparkline" width=${width} height=${height} aria-hidden="true">${svg`
     <polyline points=${xs.map((x, index) => `${x},${ys[index]}`).join(" ")}></polyline><circle cx=${xs.at(-1)} cy=${ys[xs.length - 1]} r="2.6"></circle>`}</svg>`;
-}
-
-/** Renders a button that drops down a list of controls. The list closes after a choice, on Escape, and when the focus leaves it. */
-export function menu(label: unknown, content: unknown, className = ""): TemplateResult {
-  const close = (event: Event) => ((event.currentTarget as HTMLElement).closest("details")!.open = false);
-  const onKey = (event: KeyboardEvent) => {
-    if (event.key !== "Escape") return;
-    close(event);
-    (event.currentTarget as HTMLElement).querySelector("summary")?.focus();
-  };
-  const onBlur = (event: FocusEvent) => {
-    const details = event.currentTarget as HTMLElement;
-    // Safari does not focus a button on a click, so the pointer also keeps the list open.
-    if (!details.contains(event.relatedTarget as Node) && (event.relatedTarget || !details.matches(":hover"))) close(event);
-  };
-  return html`<details class="menu" @keydown=${onKey} @focusout=${onBlur}><summary class=${className}>${label}${icon("expand")}</summary>
-    <div class="menu-list" @click=${close}>${content}</div></details>`;
 }

@@ -1,11 +1,13 @@
 // The desk: find or register a patient, and then enrol or invite them, appoint a guardian or start a recovery.
 
 import { html, nothing } from "lit";
+import { keyed } from "lit/directives/keyed.js";
 import type { Channel } from "consilium-web/client/pairing.ts";
 import { pairingHost } from "consilium-web/portal/account/host.ts";
 import type { AccountOffer, GuardianOffer } from "consilium-web/portal/account/offers.ts";
 import { openChart } from "consilium-web/portal/chart/open-chart.ts";
-import { actionButton, bullets, type Field, form, type FormValues, type FoundPatient, InputError, patientPicker, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { actionButton, type Field, form, type FormValues, type FoundPatient, InputError, patientPicker, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { menu } from "consilium-web/portal/parts/dropdown.ts";
 import { recordedDay } from "consilium-web/portal/parts/language.js";
 import { short } from "consilium-web/portal/parts/names.js";
 import { quarterDay } from "consilium-web/portal/account/quarter-day.ts";
@@ -13,11 +15,12 @@ import { remember, remembered } from "consilium-web/portal/work/chart-source.js"
 import { nameOrId, type Patient, quarterDays, saveRequest, searchFor, textField } from "./desk.ts";
 import { type Details, detailsFields, detailsOf, type Likeness, likenessNotes, type Person, personSummary } from "./details.ts";
 import { type Invitation, invitationLetter } from "./invitation.ts";
+import type { SharingStatus } from "./sharing-api.ts";
 import "./sharing.ts";
 
 const HOUR_MS = 60 * 60 * 1000;
 
-type Task = "register" | "correct" | "claim" | "invite" | "recovery" | "guardian" | "end" | "sharing";
+type Task = "register" | "correct" | "claim" | "invite" | "recovery" | "guardian" | "end";
 
 interface Match {
   person: Person;
@@ -41,8 +44,10 @@ class ReceptionPage extends WorkPage {
   #newPatient: (Details & { number: string }) | undefined;
   /** The details that are being corrected. */
   #person: Person | undefined;
-  /** Whether the network and this user can record a choice about sharing. */
-  #canRecordChoice = false;
+  /** The patient's choice about sharing, if the network and this user can record one. */
+  #sharing: { account: string; status: SharingStatus } | undefined;
+  /** The banner waits for the page's data, because the focus moves afterwards and would close its menu. */
+  #isOpening = false;
   #institution = "";
   #search = { number: "", born: "" };
   #recordNumber = "";
@@ -54,21 +59,19 @@ class ReceptionPage extends WorkPage {
     await this.loadNames([this.#institution]);
     if (!this.found || this.task) return;
     // Reception's other tasks must work even if the sharing desk is closed to this user.
-    this.#canRecordChoice = await this.api.get<{ can_record: boolean }>(`/staff/sharing/${this.found.account}`).then((desk) => desk.can_record, () => false);
-  }
-
-  #sharingDesk(patient: Patient): unknown {
-    const details = [this.#born && t("picker.born", { date: recordedDay(this.#born) }), this.#recordNumber].filter(Boolean).join(" · ");
-    return html`<p>${this.#button(t("shell.back"), () => this.#show(patient), "link")}</p>
-      <div class="desk-patient"><h2 tabindex="-1"><bdi>${patient.name}</bdi></h2><p>${details}</p></div>
-      <cs-sharing-desk .api=${this.api} .account=${patient.account} .patientText=${`${patient.name} · ${details}`}></cs-sharing-desk>`;
+    const { account } = this.found;
+    this.#sharing = await this.api.get<SharingStatus>(`/staff/sharing/${account}`).then((status) => (status.can_record ? { account, status } : undefined), () => undefined);
   }
 
   /** Shows a patient or a task, and removes the confirmation of the previous one. */
   async #show(found: Patient | undefined, task?: Task, notice = ""): Promise<void> {
     [this.found, this.task, this.isChecked, this.appointment, this.invitation] = [found, task, false, undefined, undefined];
-    [this.similarPatients, this.#newPatient] = [undefined, undefined];
+    [this.similarPatients, this.#newPatient, this.#sharing, this.failure] = [undefined, undefined, undefined, null];
+    this.#isOpening = true;
     await this.refresh(notice);
+    this.#isOpening = false;
+    this.requestUpdate();
+    await this.updateComplete;
     if (!notice) this.querySelector<HTMLElement>("h2, input[type=search]")?.focus();
   }
 
@@ -84,8 +87,7 @@ class ReceptionPage extends WorkPage {
   override view(): unknown {
     const { found, task } = this;
     if (!found) return task === "register" ? this.#registration() : this.#finder();
-    if (!task || task === "register") return this.#summary(found);
-    if (task === "sharing") return this.#sharingDesk(found);
+    if (!task || task === "register") return this.#isOpening ? html`<p class="busy">${t("shell.loading")}</p>` : this.#summary(found);
     return html`<p>${this.#button(t("shell.back"), () => this.#show(found), "link")}</p>
       <h2 tabindex="-1">${t(`reception.${task}.title`, { name: found.name })}</h2>
       ${task === "correct" ? this.#person && this.#correction(this.#person) : task === "guardian" ? this.#guardian(found) : task === "end" ? this.#ending(found) : task === "invite" ? this.#invitation(found) : this.#newDevice(found, task)}`;
@@ -177,25 +179,27 @@ class ReceptionPage extends WorkPage {
 
   #summary(patient: Patient): unknown {
     const guardians = patient.guardians.map((one) => t("reception.guardianUntil", { name: nameOrId(one.name, one.account), until: quarterDay(one.until_ms) }));
-    const task = (name: Task, style?: string): unknown => this.#button(t(`reception.${name}`), () => this.#show(patient, name), style);
+    const task = (name: Task): unknown => this.#button(t(`reception.${name}`), () => this.#show(patient, name), "quiet");
     const canEnrol = patient.is_managed && (patient.has_strict_powers || !guardians.length);
     const canInvite = patient.is_managed && !guardians.length && patient.latest_term_end_ms === null;
-    return html`<h2 tabindex="-1">${nameOrId(patient.name, patient.account)}</h2>
-      ${summaryList([
-        [t("reception.number"), this.#recordNumber],
-        [t("reception.account"), short(patient.account)],
-        [t("reception.access"), t(patient.is_managed ? "reception.access.none" : "reception.access.own")],
-        [t("reception.guardians"), bullets(guardians) || t("reception.guardians.none")],
-      ])}
+    const fact = (label: string, value: string) => (value ? html`<span>${label} <b>${value}</b></span>` : nothing);
+    const born = this.#born && recordedDay(this.#born);
+    const patientText = [patient.name, born && t("picker.born", { date: born }), this.#recordNumber].filter(Boolean).join(" · ");
+    const correct = () => this.#startCorrection(patient).catch((error) => (this.failure = error));
+    return html`<div class="reception-banner patient-banner">
+        <div class="identity"><h2 tabindex="-1"><bdi>${nameOrId(patient.name, patient.account)}</bdi></h2>
+          ${fact(t("reception.born"), born)}${fact(t("reception.number"), this.#recordNumber)}${fact(t("reception.account"), short(patient.account))}</div>
+        <div class="reception-actions">${this.may("visit.book") ? this.#button(t("reception.book"), () => this.#book(patient)) : nothing}
+          ${menu(t("reception.more"), html`${canEnrol ? task("claim") : nothing}${canInvite ? task("invite") : nothing}${task("guardian")}
+            ${patient.is_managed ? nothing : task("recovery")}${patient.has_strict_powers && guardians.length ? task("end") : nothing}
+            ${this.#button(t("reception.correct"), correct, "quiet")}`, "button second")}</div>
+        <p><span class="chip">${t("reception.access")}: <b>${t(patient.is_managed ? "reception.access.none" : "reception.access.own")}</b></span>
+          <span class="chip">${t("reception.guardians")}: <b>${guardians.join(", ") || t("reception.guardians.none")}</b></span></p>
+        ${this.#button(t("reception.next"), () => this.#show(undefined), "link")}</div>
+      <cs-refusal .error=${this.failure}></cs-refusal>
       ${patient.is_managed && !canEnrol ? html`<p>${t("refused.recovery.has_guardian")}</p>` : nothing}
-      <div class="buttons">
-        ${this.may("visit.book") ? this.#button(t("reception.book"), () => this.#book(patient)) : nothing}
-        ${this.#canRecordChoice ? this.#button(t("exchange.title"), () => this.#show(patient, "sharing")) : nothing}
-        ${canEnrol ? task("claim", "") : nothing}${canInvite ? task("invite") : nothing}${task("guardian")}${patient.is_managed ? nothing : task("recovery")}
-        ${patient.has_strict_powers && guardians.length ? task("end") : nothing}
-        ${actionButton({ label: t("reception.correct"), run: () => this.#startCorrection(patient) })}
-      </div>
-      <p>${this.#button(t("reception.next"), () => this.#show(undefined), "link")}</p>`;
+      ${this.#sharing?.account === patient.account ? keyed(this.#sharing, html`<cs-sharing-desk .api=${this.api} .account=${patient.account}
+        .status=${this.#sharing.status} .patientText=${patientText}></cs-sharing-desk>`) : nothing}`;
   }
 
   #newDevice(patient: Patient, kind: AccountOffer["kind"]): unknown {

@@ -27,7 +27,7 @@ class SharingDeskElement extends Part {
   declare account: string;
   /** The patient's name and details, for her form and receipt. */
   declare patientText: string;
-  declare status: SharingStatus | undefined;
+  declare status: SharingStatus;
   declare values: FormValues | undefined;
   /** The newest choice that this page has sent, and the gateway's answer. */
   declare sent: { request: ChoiceRequest; recorded: RecordedForm } | undefined;
@@ -41,7 +41,7 @@ class SharingDeskElement extends Part {
 
   override connectedCallback(): void {
     super.connectedCallback();
-    void this.#watch();
+    if (this.#isSearching) this.#timer = window.setTimeout(() => this.#watch(), POLL_MS); // The page has just loaded the status.
   }
 
   override disconnectedCallback(): void {
@@ -86,9 +86,7 @@ class SharingDeskElement extends Part {
 
   override render(): unknown {
     const { status } = this;
-    const failure = html`<cs-refusal .error=${this.error} .retry=${() => this.#watch()}></cs-refusal>`;
-    if (!status) return this.error ? failure : html`<p class="busy">${t("shell.loading")}</p>`;
-    return html`${failure}${this.#outcome(status)}<p role="status">${this.#status(status)}</p>
+    return html`<cs-refusal .error=${this.error} .retry=${() => this.#watch()}></cs-refusal>${this.#outcome(status)}<p role="status">${this.#status(status)}</p>
       ${status.still_refusing.length ? html`<p class="inset-text">${t("exchange.stillRefusing", { names: status.still_refusing.join(", ") })}</p>` : nothing}
       ${status.is_refusal_local ? html`<p class="inset-text">${t("exchange.refusalLocal")}</p>` : nothing}
       <div class="sharing-desk">${status.default ? this.#providers(status) : nothing}

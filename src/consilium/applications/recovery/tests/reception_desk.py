@@ -181,8 +181,14 @@ async def find(desk: Visitor, number: str) -> None:
     await pick_patient(desk.page, number, number)
 
 
-async def show_code(desk: Visitor, task: str) -> None:
+async def choose_task(desk: Visitor, task: str) -> None:
+    """Choose an action in the menu of the patient's banner."""
+    await desk.page.locator(".reception-actions summary").click()
     await button(desk, task).click()
+
+
+async def show_code(desk: Visitor, task: str) -> None:
+    await choose_task(desk, task)
     await desk.page.get_by_label("I have checked the patient's photo ID").check()
     await button(desk, "Show the code").click()
 

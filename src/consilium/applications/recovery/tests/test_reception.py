@@ -31,6 +31,7 @@ from consilium.applications.recovery.tests.reception_desk import (
     Hospitals,
     Story,
     button,
+    choose_task,
     confirm,
     find,
     link_of,
@@ -334,7 +335,7 @@ async def write_diagnosis(cluster, wallet):
 
 
 async def choose_guardian(desk, number):
-    await button(desk, "Appoint a guardian").click()
+    await choose_task(desk, "Appoint a guardian")
     await find(desk, number)
     await desk.page.get_by_label("Ends on").select_option(index=20)
     await desk.page.get_by_label("I have checked the guardian's").check()
@@ -391,7 +392,7 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
     await find(desk, childs_number)
     await desk.page.get_by_text("Cleo O'Hara, until").wait_for()
     # Reception can enrol a patient who has a guardian, but never alone.
-    await expect(button(desk, "Enrol in the portal")).to_have_count(1)
+    await expect(desk.page.locator(".reception-actions")).to_contain_text("Enrol in the portal")
     claim = sealed_claim(ward, child, await client.offer(ward, child, Wallet.create("clerk")))
     handover = await hospitals.clerks[FIRST].post("/apps/recovery/handovers", claim)
     assert handover.json == {"is_complete": False}
@@ -457,7 +458,7 @@ async def remove_a_lost_device(story, phone, patient):
 async def end_the_guardianship(story, desk, second_desk, patient):
     """The first hospital asks to end the guardianship of the patient whom its desk shows, and the second confirms."""
     cluster = story.hospitals.cluster
-    await button(desk, "End a guardianship").click()
+    await choose_task(desk, "End a guardianship")
     await desk.page.get_by_label("Guardian", exact=True).select_option(index=1)
     await desk.page.get_by_label("I have seen the evidence").check()
     await button(desk, "Ask to end it").click()
@@ -754,7 +755,7 @@ async def test_patients_join_from_home_by_invitation_and_video_or_by_two_logins(
         desk, phone, laptop = [await visitor_at(browser, tmp_path) for _ in range(3)]
         await at_work.log_in(desk, cluster, FIRST, CLERKS[FIRST])
         await find(desk, number)
-        await button(desk, "Invite to join from home").click()
+        await choose_task(desk, "Invite to join from home")
         await button(desk, "Create the invitation").click()
         link = await desk.page.locator(".invitation-link").inner_text()
         await desk.look("invitation-letter")
@@ -845,7 +846,7 @@ async def test_staff_register_beside_a_match_correct_details_and_move_a_record(h
     await button(desk, "Register as a new patient").click()
     await desk.page.get_by_text("Ingrid Lovelace is registered.").wait_for()
 
-    await button(desk, "Correct the details").click()
+    await choose_task(desk, "Correct the details")
     await desk.page.get_by_label("Last name").fill("Berg")
     await desk.page.get_by_label("Telephone").fill("555-0142")
     await button(desk, "Save the details").click()
