@@ -4,6 +4,7 @@
     scripts/measure_classes.py          the table
     scripts/measure_classes.py --missed the misclassified entries, one per line
     scripts/measure_classes.py FILE.jsonl [--missed]   how many letters the screen misses, and withholds
+    scripts/measure_classes.py FILE.jsonl --fax        the same for letters that are rendered like faxes
     scripts/measure_classes.py DIR...   how the FHIR bundles of these folders are divided into classes
 
 It runs the real classifier on each entry as a separate record. The lists are in `tests/data` and are model-labelled:
@@ -24,11 +25,16 @@ import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
 from consilium.formats.csv_reader import read_table
+from consilium.ingest.classification import scans
 from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.classification.file_text import read_file
 from consilium.ingest.classification.table import network_table
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
@@ -46,6 +52,7 @@ KINDS: Final = (
     "genetics",
 )
 PARTS: Final = ("tuned", "held")
+TESSERACT_LANGUAGES: Final = {"en": "eng", "de": "deu"}
 LOCAL_SYSTEM: Final = "https://hospital.example/codes"
 _RESOURCE_OF: Final = {
     "http://loinc.org": "Observation",
@@ -224,10 +231,18 @@ def missed() -> Iterator[str]:
     yield from ordinary_entries("tuned").others
 
 
-def letter_classes(letter: Letter) -> tuple[str, ...]:
+def letter_classes(letter: Letter, *, as_fax: bool = False) -> tuple[str, ...]:
     """Classify a letter with `text`, `type`, `department` and `age` as an unlabelled DocumentReference."""
     patient = {"resourceType": "Patient", "birthDate": f"{2025 - int(letter['age'])}-01-01"}
-    attachment = {"contentType": "text/plain", "data": base64.b64encode(letter["text"].encode()).decode()}
+    content = letter["text"].encode()
+    if as_fax:
+        from scripts.tooling import faxes
+
+        content = faxes.fax_of(faxes.pages_of(letter["text"]), seed=letter["id"])
+    attachment = {
+        "contentType": "image/tiff" if as_fax else "text/plain",
+        "data": base64.b64encode(content).decode(),
+    }
     document = {
         "resourceType": "DocumentReference",
         "type": {"text": letter["type"]},
@@ -235,6 +250,12 @@ def letter_classes(letter: Letter) -> tuple[str, ...]:
         "content": [{"attachment": attachment}],
         "context": {"practiceSetting": {"text": letter["department"]}},
     }
+    if as_fax:
+        scan = scans.read_scan(
+            content, read_file("", content).images, [TESSERACT_LANGUAGES[letter["language"]]]
+        )
+        if not scan.unread:
+            document = json.loads(scans.with_recognised_text(json.dumps(document).encode(), scan))
     resources = [SourcedResource(None, patient), SourcedResource(None, document)]
     return classify(resources, network_table().with_screening(True))[1].names
 
@@ -288,10 +309,11 @@ def letters_report(
 
 
 if __name__ == "__main__":
-    folders = [Path(argument) for argument in sys.argv[1:] if argument != "--missed"]
+    folders = [Path(argument) for argument in sys.argv[1:] if argument not in ("--missed", "--fax")]
     if folders and all(path.suffix == ".jsonl" for path in folders):
         all_letters = [letter for path in folders for letter in read_letters(path)]
-        print("\n".join(letters_report(all_letters, letter_classes, lists_errors="--missed" in sys.argv)))
+        classes_of = partial(letter_classes, as_fax="--fax" in sys.argv)
+        print("\n".join(letters_report(all_letters, classes_of, lists_errors="--missed" in sys.argv)))
     elif folders:
         print(
             "| bundles of | records | classes | allergies in the general class |\n| --- | --- | --- | --- |"

@@ -21,6 +21,9 @@ import { referenceTitle, titleOf, type Context, type Title } from "./titles.ts";
 import { recordedFlag } from "./flags.ts";
 import type { ChartRecord, ClinicalDate, Entry, Fact, Interpretation, ResultRow, Warning } from "./types.ts";
 
+/** The extension with a scan's recognised text. The search uses it, but it is never shown, because it can be wrong. */
+const RECOGNISED_TEXT = "urn:consilium:recognised-text";
+
 /** An entry with the intermediate results that lists and series need. */
 export interface Described<R extends ChartRecord = ChartRecord> {
   entry: Entry<R>;
@@ -243,7 +246,8 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const omitted = [...writer.omitted];
   let searchText: string | undefined;
   const searchable = () => [name, typeLabel, value, readable, date?.day ?? "", ...codes(title.concepts), ...select(title.concepts[0], "coding.display").map(text),
-    ...[...warnings, ...facts].map((part) => part.text), ...results.map((row) => `${row.title} ${row.value}`), ...attachments.map((file) => file.title)];
+    ...[...warnings, ...facts].map((part) => part.text), ...results.map((row) => `${row.title} ${row.value}`), ...attachments.map((file) => file.title),
+    ...select(select(resource, "extension").filter((extension) => select(extension, "url")[0] === RECOGNISED_TEXT), "extension.valueString").map(text)];
   const entry: Entry<R> = {
     record, recordId: record.recordId, source: record.source, confirmed: record.confirmed,
     type, typeLabel, category: categoryOf(resource), title: name, value, readable,

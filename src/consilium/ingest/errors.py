@@ -94,6 +94,15 @@ AREAS: Final = {
             "unknown sensitivity category.",
             "Correct the document that the message names; docs/concepts/classification.md describes its shape.",
         ),
+        "classification.busy": CatalogueEntry(
+            "This machine was too busy to read a letter's file, so the letter is still restricted.",
+            "The gateway tries again. If that keeps failing, give it more processors or memory.",
+        ),
+        "classification.no_tesseract": CatalogueEntry(
+            "intake.scan_languages is set, but this machine cannot read scans, so they stay restricted.",
+            "Install Tesseract with those languages, for example with `apt-get install tesseract-ocr "
+            "tesseract-ocr-deu`, and install Consilium with the extra `imaging`.",
+        ),
         "receiving.unknown_patient": CatalogueEntry(
             "The records refer to a patient whom this node has not received.",
             "Send the Patient resource before or with the records. If no new patient is accepted, check "

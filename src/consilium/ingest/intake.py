@@ -60,7 +60,7 @@ from consilium.ingest.matching.patient_matching import (
 from consilium.ingest.matching.record_index import RecordIndex, last_record
 from consilium.ingest.payloads import Prepared, with_record_ids
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
-from consilium.ingest.repair.letters import LetterPlan, LetterStep, plan_letters
+from consilium.ingest.repair.letters import LetterPlan, LetterStep, ReadFile, plan_letters
 from consilium.ingest.repair.originals import plan_repair
 from consilium.ingest.repair.plan import RepairPlan
 from consilium.ingest.validation.bundle import Bundle
@@ -597,7 +597,9 @@ class Intake:
                 await self._driver.write(patient, plan.changes, class_map)
         return plan
 
-    async def reclassify_letters(self, patient: bytes, step: LetterStep) -> LetterPlan:
+    async def reclassify_letters(
+        self, patient: bytes, step: LetterStep, read_file: ReadFile | None = None
+    ) -> LetterPlan:
         """Screen a chart's restricted letters, and return their new categories.
 
         Every step but `preview` tells a patient who has a standing consent. `apply` also records the new categories,
@@ -608,7 +610,9 @@ class Intake:
             await self._charts.catch_up(patient, wallet)
             index = await asyncio.to_thread(self._charts.index, patient)
             class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
-            plan = await plan_letters(self._session, patient, index, self._classifier, class_map)
+            plan = await plan_letters(self._session, patient, index, self._classifier, class_map, read_file)
+            if step == "apply" and not (read_file or plan.needs_notice or plan.waits_until_ms):
+                await self._classifier.queue_unread_files(patient, plan.unread)
             is_due = step == "apply" and bool(plan.letters) and not plan.waits_until_ms
             if step == "preview" or not (plan.needs_notice or is_due):
                 return plan

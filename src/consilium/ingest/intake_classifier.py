@@ -21,6 +21,7 @@ from consilium.ingest.classification.links import (
 from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
+from consilium.ingest.matching import unread_files
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import RecordFingerprint
@@ -62,6 +63,7 @@ class ImportClassifier:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
         crash. Also store the names from which the bundle would inherit, in case those records arrive later.
         """
+        await self.queue_unread_files(patient, prepared.classified)
         if prepared.sources:
             await self._journal.database.write_grouped(
                 self._journal.note_dependencies, patient, prepared.sources
@@ -69,6 +71,12 @@ class ImportClassifier:
         if any(classification.classes != (GENERAL,) for classification in prepared.classified):
             classes_by_name = self.remember(bundle, patient, prepared)
             await self._journal.database.write_grouped(self._earlier_classes.note, patient, classes_by_name)
+
+    async def queue_unread_files(self, patient: bytes, classifications: Iterable[Classified]) -> None:
+        """Durably queue the files that keep these records restricted, if a later attempt may read them."""
+        database = self._journal.database
+        if files := unread_files.readable_later(database, patient, classifications):
+            await database.run(unread_files.queue, database, files)
 
     async def note_served_ids(self, patient: bytes, changes: DeduplicationResult) -> None:
         """Durably store categories under the ids that the FHIR endpoint gives to the records.

@@ -50,6 +50,7 @@ def doctor(
         critical_results,
         pilot,
         queue_capacity,
+        scans,
         sharing,
         stored_values,
     )
@@ -65,6 +66,7 @@ def doctor(
         *stored_values.warnings(node),
         *sharing.warnings(node),
         *critical_results.warnings(node),
+        *scans.warnings(node),
         *capacity.warnings,
     ]
     finding_values = [finding.value for finding in findings]

@@ -90,6 +90,7 @@ def value_of(survey: Survey, file_count: int) -> dict[str, Any]:
             }
             for unknown_code, count in survey.codes.most_common()
         ],
+        **({"unread_images": dict(survey.images.most_common())} if survey.images else {}),
     }
 
 
@@ -107,6 +108,8 @@ def show(survey: Survey, console: Console) -> None:
     console.print(
         table(f"{survey.records} records; nothing was imported", ("class", "records", "by rule"), rows)
     )
+    for image_hash, count in survey.images.most_common(ROWS_MAX):
+        console.print(f"records restricted by the image {image_hash}: {count}", soft_wrap=True)
     if survey.systems:
         system_rows = survey.systems.most_common(ROWS_MAX)
         console.print(table(f"unknown code systems: {len(survey.systems)}", ("system", "used"), system_rows))

@@ -142,6 +142,14 @@ class IntakeSection(Section, frozen=True):
             "general records (docs/guides/operators/letters.md). If false, they are restricted."
         ),
     ] = False
+    scan_languages: Annotated[
+        list[Literal["eng", "deu", "fra", "spa", "ita", "nld", "por"]],
+        Meta(
+            max_length=7,
+            description="The languages in which Tesseract reads scanned letters for the screen "
+            "(docs/guides/operators/letters.md). Empty: scans stay restricted.",
+        ),
+    ] = []
     patients_folder: Annotated[
         str,
         Meta(

@@ -16,6 +16,7 @@ from consilium.contracts.writing.corrections import CORRECTED, Corrected
 from consilium.database import DatabaseTransaction
 from consilium.database.jobs import Follower, WorkQueue
 from consilium.gateway.categories.reclassifier import Reclassifier
+from consilium.gateway.categories.unread_letters import unread_letters_job
 from consilium.gateway.files.storing import ContentStore
 from consilium.ingest.matching import dependencies
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
@@ -101,7 +102,7 @@ def category_jobs(session: Session, journal: IntakeJournal, contents: ContentSto
         subject=session.identity,
         starts_now=True,
     )
-    return [queue, follower]
+    return [queue, follower, unread_letters_job(session, database, reclassifier.intake_for)]
 
 
 def _queued_chart(transaction: DatabaseTransaction, rows: Sequence[sa.Row[Any]]) -> tuple[bytes, bytes]:

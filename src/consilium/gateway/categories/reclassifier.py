@@ -71,17 +71,7 @@ class Reclassifier:
         session, database = self._session, self._journal.database
         if await session.state(PATIENTS, patient) is None:
             return
-        accounts = await database.query(self._accounts.wallet_source, patient)
-        lease = partial(import_lease, database)
-        intake = Intake(
-            session.rpc,
-            session.genesis,
-            session.wallet,
-            accounts,
-            self._journal,
-            table=self._table,
-            lease=lease,
-        )
+        intake = await self.intake_for(patient)
         index = await intake.own_records(patient)
         chart = StoredChart(session, patient, await self._contents.class_map_of(patient), self._table)
         await chart.load(index, self._earlier_classes)
@@ -109,6 +99,19 @@ class Reclassifier:
         for record in records:
             if record.content_ids and record.version.kind == "ImagingStudy" and record not in exposed_records:
                 await self._rename_moved_images(intake, chart, record)
+
+    async def intake_for(self, patient: bytes) -> Intake:
+        """Return the import with which a job writes to a patient's chart. Raises Refused `database.*`."""
+        session, database = self._session, self._journal.database
+        return Intake(
+            session.rpc,
+            session.genesis,
+            session.wallet,
+            await database.query(self._accounts.wallet_source, patient),
+            self._journal,
+            table=self._table,
+            lease=partial(import_lease, database),
+        )
 
     async def _rename_moved_images(self, intake: Intake, chart: StoredChart, record: CurrentRecord) -> None:
         """Replace the files of a study that release 0.5.0 moved unchanged. The chart's next turn withdraws them."""

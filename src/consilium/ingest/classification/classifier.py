@@ -54,6 +54,7 @@ from consilium.ingest.classification.links import (
     targets,
 )
 from consilium.ingest.classification.message_visits import with_message_visits
+from consilium.ingest.classification.scans import recognised_images
 from consilium.ingest.classification.table import CODE_OF, Table, network_table
 from consilium.ingest.classification.texts import is_name, is_timestamp, names_allergy, texts_of
 from consilium.ingest.classification.word_search import sensitive_words
@@ -113,6 +114,10 @@ class Classified:
     labels: tuple[str, ...]
     reasons: tuple[Reason, ...]
     is_screened: bool = False
+    unread_images: tuple[str, ...] = ()
+    """The hashes of the images that keep a screened letter restricted."""
+    unread_files: tuple[tuple[bytes, bool], ...] = ()
+    """The files that keep it restricted, and that a later attempt may read, as in `Screening.files`."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -149,6 +154,7 @@ class _Evidence:
     links: tuple[str, ...] = ()
     screening: Screening | None = None
     letter_keywords: Mapping[int, str] = field(default_factory=dict)
+    unread: Screening | None = None
 
     def add(self, rule: str, classes: Iterable[int], evidence_text: str, *, firm: bool = True) -> None:
         category_codes = tuple(sorted(classes))
@@ -226,6 +232,8 @@ def _final_classification(evidence: _Evidence) -> Classified:
         tuple(dict.fromkeys(evidence.labels)),
         tuple(evidence.reasons),
         is_screened=is_sensitive and evidence.screening is not None,
+        unread_images=evidence.unread.images if evidence.unread else (),
+        unread_files=evidence.unread.files if evidence.unread else (),
     )
 
 
@@ -296,9 +304,14 @@ def _screen_letters(
         else:  # A report with structured results keeps the rules for laboratory reports, but its files are searched.
             categories = screen.screen_files(letter).categories
         evidence.letter_keywords = categories
+        accepted_images = table.approved_images | recognised_images(letter)
+        if evidence.screening is not None:
+            evidence.screening.accept_images(accepted_images)
         for file_index in screen.file_indexes(letter):
             letters_by_file.setdefault(file_index, []).append(index)
-            evidence_list[file_index].screening = screen.screen_files(resources[file_index].resource)
+            file_screening = screen.screen_files(resources[file_index].resource)
+            file_screening.accept_images(accepted_images)
+            evidence_list[file_index].screening = file_screening
     return letters_by_file
 
 
@@ -531,8 +544,11 @@ def _by_age(evidence: _Evidence, resource: Mapping[str, Any], table: Table, born
 def _by_free_text(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     resource_type = str(resource.get("resourceType"))
     if evidence.screening is not None:
-        unread_part = evidence.screening.unread_with(table.approved_images)
+        unread_part = evidence.screening.unread or next(
+            (f"image {image}" for image in evidence.screening.images), ""
+        )
         if unread_part and not evidence.labelled and not _has_cleared_type(resource, table):
+            evidence.unread = evidence.screening
             evidence.add("free-text", [RESTRICTED], f"not read: {unread_part}")
         return
     if (

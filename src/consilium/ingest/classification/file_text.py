@@ -14,6 +14,7 @@ import re
 import signal
 import subprocess
 import sys
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from threading import BoundedSemaphore, Lock
 from typing import Final, NamedTuple
@@ -28,7 +29,6 @@ READER_TIMEOUT_S: Final = 30
 READERS_MAX: Final = 2
 TEXTS_CACHED_MAX: Final = 32
 TOO_LONG: Final = "text beyond the size limit"
-IMAGE: Final = "an image or a scanned page"
 BUSY: Final = "a file that this machine was too busy to read"
 """The unread part of a file whose reading may succeed later."""
 
@@ -197,26 +197,35 @@ def _read_isolated(content: bytes) -> FileText:
         if (file_text := _texts_by_digest.get(digest)) is not None:
             return file_text
     command = [sys.executable, "-P", str(Path(__file__).with_name("isolated_reader.py"))]
+    with _reader_slots:
+        file_text = run_reader(command, content, READER_TIMEOUT_S)
+    if file_text.unread != BUSY:
+        with _cache_lock:
+            _texts_by_digest[digest] = file_text
+    return file_text
+
+
+def run_reader(
+    command: Sequence[str], content: bytes, timeout_s: float, environment: Mapping[str, str] | None = None
+) -> FileText:
+    """Run a program that limits its own resources, and that answers a file with the fields of a `FileText` as JSON."""
     try:
-        with _reader_slots:
-            process = subprocess.run(
-                command,
-                input=content,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,
-                timeout=READER_TIMEOUT_S,
-                check=False,
-            )
+        process = subprocess.run(
+            command,
+            input=content,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            timeout=timeout_s,
+            env=environment,
+            check=False,
+        )
     except (subprocess.TimeoutExpired, OSError):
         return FileText("", BUSY)
     if (
         process.returncode == -signal.SIGKILL
-    ):  # The system was short of memory. The reader's own limits end it earlier.
+    ):  # The system was short of memory. Its own limits end it otherwise.
         return FileText("", BUSY)
     if process.returncode:
         return FileText("", "a file that is damaged, encrypted or too complex")
-    text, unread_part, image_hashes = json.loads(process.stdout)
-    file_text = FileText(text[: TEXT_CHARS_MAX + 1], unread_part, tuple(image_hashes))
-    with _cache_lock:
-        _texts_by_digest[digest] = file_text
-    return file_text
+    file_text = FileText(*json.loads(process.stdout))
+    return FileText(file_text.text[: TEXT_CHARS_MAX + 1], file_text.unread, tuple(file_text.images))

@@ -135,7 +135,7 @@ def read_pdf(content: bytes) -> tuple[str, str, list[str]]:
         values = (dictionary[key] for key in _TEXT_KEYS if key in dictionary)
         texts += [value for value in values if isinstance(value, str)]
     skipped_ids = logo_ids.union(id(mask) for image in images for mask in _masks(image)) - content_ids
-    image_hashes = [_image_hash(image) for image in images if id(image) not in skipped_ids]
+    image_hashes = [image_hash(image) for image in images if id(image) not in skipped_ids]
     if is_blank and not image_hashes:
         unread_parts.append("a drawing or a page without text")
     return "\n\n".join(texts), next(filter(None, unread_parts), ""), image_hashes
@@ -149,7 +149,7 @@ def _masks(image: Any) -> list[Any]:
     ]
 
 
-def _image_hash(image: Any) -> str:
+def image_hash(image: Any) -> str:
     """Hash an image and its masks as they are stored, because decoding them could take much memory."""
     return hashlib.sha256(b"".join(stream._data for stream in (image, *_masks(image)))).hexdigest()
 
@@ -206,12 +206,17 @@ def _dictionaries(reader: PdfReader) -> Iterator[DictionaryObject]:
             unvisited += pdf_object
 
 
+def limit_resources(memory_bytes: int, cpu_s: int) -> None:
+    """Limit this process and its children. The soft limit of processor time ends it with a signal of its own."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would contain the letter.
+    for limit, value in ((resource.RLIMIT_AS, memory_bytes), (resource.RLIMIT_CPU, cpu_s)):
+        with suppress(ValueError):  # The inherited limit is lower, or the system does not have this one.
+            resource.setrlimit(limit, (value, value + 1))
+
+
 def main() -> None:
     """Read the file under the resource limits. Any failure ends the process with a status other than 0."""
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would contain the letter.
-    for limit, value in ((resource.RLIMIT_AS, MEMORY_BYTES_MAX), (resource.RLIMIT_CPU, CPU_S_MAX)):
-        with suppress(ValueError):  # The inherited limit is lower, or the system does not have this one.
-            resource.setrlimit(limit, (value, value + 1))  # The soft limit's signal shows the cause.
+    limit_resources(MEMORY_BYTES_MAX, CPU_S_MAX)
     # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
     warnings = BufferingHandler(_WARNINGS_MAX)
     warnings.flush = lambda: None  # type: ignore[method-assign]

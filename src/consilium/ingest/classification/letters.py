@@ -71,23 +71,26 @@ _PLACE_TYPES: Final = ("HealthcareService", "Location", "Organization")
 
 @dataclass(slots=True)
 class Screening:
-    """The categories that a letter's text shows, each with its keyword, an unread part, and its images' hashes."""
+    """The categories that a letter's text shows, each with its keyword, an unread part, and its images' hashes.
+
+    `files` has the `file_digest` of each file that a later attempt may read, and whether that needs Tesseract.
+    """
 
     categories: dict[int, str] = field(default_factory=dict)
     unread: str = ""
     images: tuple[str, ...] = ()
+    files: tuple[tuple[bytes, bool], ...] = ()
 
     def include(self, other: Screening) -> None:
         """Add the result for another part of the same letter."""
         self.categories = other.categories | self.categories
         self.unread = self.unread or other.unread
         self.images += other.images
+        self.files += other.files
 
-    def unread_with(self, approved_images: frozenset[str]) -> str:
-        """Describe a part that was not read, and that the institution has not approved."""
-        return self.unread or next(
-            (f"image {image}" for image in self.images if image not in approved_images), ""
-        )
+    def accept_images(self, image_hashes: frozenset[str]) -> None:
+        """Count these images as read, because the institution has approved them or has recognised their text."""
+        self.images = tuple(image for image in self.images if image not in image_hashes)
 
 
 _screenings_by_digest: Final[BoundedCache[bytes, Screening]] = BoundedCache(FILES_CACHED_MAX)
@@ -163,20 +166,26 @@ class LetterScreen:
 
     def screen_files(self, resource: Mapping[str, Any]) -> Screening:
         """Screen the files that a resource contains or refers to."""
-        screening, files = Screening(), []
+        files, has_all_files = self.files_of(resource)
+        screening = Screening(unread="" if has_all_files else "a file that is stored elsewhere")
+        if len(files) > FILES_MAX:
+            screening.unread = f"more than {FILES_MAX} files"
+        for file in files[:FILES_MAX]:
+            screening.include(_screen_file(file))
+        return screening
+
+    def files_of(self, resource: Mapping[str, Any]) -> tuple[list[Mapping[str, Any]], bool]:
+        """Return the elements with the `data` of a resource's files, and whether no file is missing."""
+        files: list[Mapping[str, Any]] = []
+        has_all_files = True
         for name, element in named_objects(resource):
             if "data" in element and "dimensions" not in element:
                 files.append(element)
             elif name in _ATTACHMENT_ELEMENTS and "url" in element:
                 targets = self._resolve(element["url"], resource)
-                if not targets or any("data" not in target for target in targets):
-                    screening.unread = "a file that is stored elsewhere"
+                has_all_files &= bool(targets) and all("data" in target for target in targets)
                 files += [target for target in targets if "data" in target]
-        if len(files) > FILES_MAX:
-            screening.unread = f"more than {FILES_MAX} files"
-        for file in files[:FILES_MAX]:
-            screening.include(_screen_file(str(file.get("contentType", "")), str(file["data"])))
-        return screening
+        return files, has_all_files
 
     def file_indexes(self, letter: Mapping[str, Any]) -> list[int]:
         """Return the positions of the Binary resources that hold a letter's files."""
@@ -240,28 +249,36 @@ def has_author_choice(letter: Mapping[str, Any]) -> bool:
         if tag.get("system") == AUTHOR_CHOICE_SYSTEM and meta.get("security")
     }
     return bool(chosen_digests) and all(
-        hashlib.sha256(_decode(str(element.get("data", ""))) or b"").hexdigest() in chosen_digests
+        hashlib.sha256(decode_file(str(element.get("data", ""))) or b"").hexdigest() in chosen_digests
         for name, element in named_objects(letter)
         if name in _ATTACHMENT_ELEMENTS or "data" in element
     )
 
 
-def _decode(base64_text: str) -> bytes | None:
+def decode_file(base64_text: str) -> bytes | None:
+    """Return a file's bytes, or None if its Base64 is damaged."""
     try:
         return base64.b64decode("".join(base64_text.split()), validate=True)
     except ValueError:
         return None
 
 
-def _screen_file(content_type: str, base64_text: str) -> Screening:
-    digest = hashlib.sha256(f"{content_type}\0{base64_text}".encode(errors="replace")).digest()
+def file_digest(file: Mapping[str, Any]) -> bytes:
+    """Return the hash that identifies an attachment or a Binary with `data`."""
+    return hashlib.sha256(f"{file.get('contentType', '')}\0{file['data']}".encode(errors="replace")).digest()
+
+
+def _screen_file(file: Mapping[str, Any]) -> Screening:
+    digest = file_digest(file)
     with _cache_lock:
         if (screening := _screenings_by_digest.get(digest)) is not None:
             return screening
-    content = _decode(base64_text)
+    content_type, content = str(file.get("contentType", "")), decode_file(str(file["data"]))
     screening = _screen_text(
         FileText("", "a damaged file") if content is None else read_file(content_type, content)
     )
+    if screening.unread == BUSY or (screening.images and not screening.unread):
+        screening.files = ((digest, bool(screening.images)),)
     if screening.unread != BUSY:
         with _cache_lock:
             _screenings_by_digest[digest] = screening

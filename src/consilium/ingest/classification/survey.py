@@ -51,11 +51,14 @@ class Survey:
     """Usage counts of unknown code systems."""
     codes: Counter[Coded] = field(default_factory=Counter)
     """Usage counts of unknown codes."""
+    images: Counter[str] = field(default_factory=Counter)
+    """The number of records that each image keeps restricted, by its hash."""
 
     def add(self, resources: Sequence[Any], classifications: Sequence[Classified], table: Table) -> None:
         """Add a bundle's resources and their classifications to the counts."""
         for resource, classification in zip(resources, classifications, strict=True):
             self.records += 1
+            self.images.update(set(classification.unread_images))
             for name, code in zip(classification.names, classification.classes, strict=True):
                 self.classes[name] += 1
                 matched_rules = {reason.rule for reason in classification.reasons if code in reason.classes}

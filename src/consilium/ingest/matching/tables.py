@@ -130,6 +130,14 @@ RECLASSIFICATIONS: Final = SCHEMA.table(
     sa.Column("account", sa.LargeBinary),
 )
 """The charts whose records must be classified again. Each new request gets a random id."""
+UNREAD_FILES: Final = SCHEMA.table(
+    "unread_files",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("due_ms", sa.BigInteger, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""The files of restricted letters that a job will try to read (`unread_files`)."""
 BOOKMARKS: Final = SCHEMA.table(
     "bookmarks",
     sa.Column("job", sa.Text, primary_key=True),
@@ -182,6 +190,11 @@ def _add_dependencies(operations: Operations, transaction: DatabaseTransaction) 
     for page in transaction.pages(ACCOUNTS):
         rows = [{"patient": row.patient, "due_ms": next(due_times), "request": b""} for row in page]
         transaction.insert_new(RECLASSIFICATIONS, rows)
+
+
+@SCHEMA.migration
+def _add_unread_files(operations: Operations, transaction: DatabaseTransaction) -> None:
+    UNREAD_FILES.create(transaction.connection, checkfirst=True)
 
 
 @SCHEMA.after_restore

@@ -7,9 +7,9 @@ for free text may have restricted it, such as a label, a move by staff, or a cat
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -22,7 +22,16 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.contracts.writing.corrections import VERSIONS_MAX
 from consilium.ingest.classification.classifier import Classified
-from consilium.ingest.classification.letters import LETTER_TYPES, SCREENED_LABEL, is_letter
+from consilium.ingest.classification.file_text import FileText
+from consilium.ingest.classification.letters import (
+    LETTER_TYPES,
+    SCREENED_LABEL,
+    LetterScreen,
+    file_digest,
+    is_letter,
+)
+from consilium.ingest.classification.links import SourcedResource
+from consilium.ingest.classification.scans import with_recognised_text
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, has_standing_consent, notice_id
 from consilium.ingest.matching.chart_changes import DeduplicationResult
@@ -35,6 +44,7 @@ from consilium.ingest.revisions import categories_of
 from consilium.ingest.validation.bundle import Bundle, Entry, PatientKey
 
 LetterStep = Literal["preview", "notify", "apply"]
+_Stored = list[tuple[RecordFingerprint, OwnRecord]]
 _CANDIDATE_TYPES: Final = LETTER_TYPES | {"Binary"}
 _CONTEXT_TYPES: Final = frozenset(
     {"Encounter", "HealthcareService", "Location", "Organization", "Practitioner", "PractitionerRole"}
@@ -49,12 +59,20 @@ class LetterChange(NamedTuple):
     categories: tuple[str, ...]
 
 
+class ReadFile(NamedTuple):
+    """The digest of a file that has now been read, and its recognised text if it is a scan."""
+
+    digest: bytes
+    scan: FileText | None
+
+
 @dataclass(slots=True)
 class LetterPlan:
     """The reclassification of one chart's letters.
 
     Attributes:
         kept: The number of restricted letters that keep their categories.
+        unread: The classifications of those letters.
         needs_notice: Whether the patient has a standing consent, and has not been told.
         waits_until_ms: The end of the patient's notice period, or 0 if none is running.
     """
@@ -62,6 +80,7 @@ class LetterPlan:
     patient: bytes
     letters: list[LetterChange] = field(default_factory=list)
     kept: int = 0
+    unread: list[Classified] = field(default_factory=list)
     needs_notice: bool = False
     waits_until_ms: int = 0
     is_applied: bool = False
@@ -74,12 +93,16 @@ async def plan_letters(
     index: RecordIndex,
     classifier: ImportClassifier,
     class_map: ClassMap | None,
+    read_file: ReadFile | None = None,
 ) -> LetterPlan:
-    """Screen the institution's restricted letters in a chart. Raises Refused `rpc.*` or `database.*`."""
+    """Screen the institution's restricted letters in a chart. Raises Refused `rpc.*` or `database.*`.
+
+    With `read_file`, only the letters with that file change. The patient's notice was settled when it was queued.
+    """
     await wait_until_visible(session.rpc)
     lines = {line.record: line for line in await records_of(session.rpc, patient)}
     plan = LetterPlan(patient)
-    if await has_standing_consent(session, patient):
+    if read_file is None and await has_standing_consent(session, patient):
         notice = lines.get(notice_id(session, patient))
         plan.needs_notice = notice is None
         if notice is not None and await session.tip_ms() < notice.anchored_ms + NOTICE_PERIOD_MS:
@@ -93,13 +116,17 @@ async def plan_letters(
         async for version, record in read_versions(session, versions)
         if record and record.resource
     ]
-    bundle = _bundle([record for _, record in stored])
-    author = await classifier.author_of(bundle)
+    if read_file is not None:
+        stored = await asyncio.to_thread(_with_file, stored, read_file.digest)
+    old_bundle = _bundle([record for _, record in stored])
+    if read_file is not None and (scan := read_file.scan):
+        stored = await asyncio.to_thread(_with_text, stored, scan)
+    new_bundle, author = _bundle([record for _, record in stored]), await classifier.author_of(old_bundle)
     unscreened, screened = [
         await asyncio.to_thread(
             classifier.classify_stored, bundle, patient, author, index.birth_date, screens_letters
         )
-        for screens_letters in (False, True)
+        for bundle, screens_letters in ((old_bundle, False), (new_bundle, True))
     ]
     for (version, record), before, after in zip(stored, unscreened, screened, strict=True):
         line = lines[version.record]
@@ -109,7 +136,49 @@ async def plan_letters(
             _add_version(plan, version, record, after)
         else:
             plan.kept += 1
+            plan.unread.append(after)
     return plan
+
+
+async def find_file(
+    session: Session, patient: bytes, index: RecordIndex, digest: bytes
+) -> Mapping[str, Any] | None:
+    """Return the element with a file's `data`, unless no current letter has it. Raises Refused `rpc.*`."""
+    await wait_until_visible(session.rpc)
+    lines = {line.record: line for line in await records_of(session.rpc, patient)}
+    versions = [
+        version for version in _current_versions(session, index, lines) if version.kind in _CANDIDATE_TYPES
+    ]
+    versions.sort(key=lambda version: -lines[version.record].anchored_ms)
+    async for _, record in read_versions(session, versions):
+        for file in LetterScreen(()).files_of(record.resource)[0] if record else ():
+            if await asyncio.to_thread(file_digest, file) == digest:
+                return file
+    return None
+
+
+def _with_file(stored: _Stored, digest: bytes) -> _Stored:
+    """Keep the letters that have a file, their Binaries, and the records that say where letters come from."""
+    screen = LetterScreen(
+        [SourcedResource(record.header.full_url or None, record.resource) for _, record in stored]
+    )
+    kept_indexes = {index for index, (version, _) in enumerate(stored) if version.kind in _CONTEXT_TYPES}
+    for index, (_, record) in enumerate(stored):
+        if is_letter(record.resource) and digest in map(file_digest, screen.files_of(record.resource)[0]):
+            kept_indexes.update((index, *screen.file_indexes(record.resource)))
+    return [stored[index] for index in sorted(kept_indexes)]
+
+
+def _with_text(stored: _Stored, scan: FileText) -> _Stored:
+    return [
+        (
+            version,
+            record._replace(raw=with_recognised_text(record.raw, scan))
+            if is_letter(record.resource)
+            else record,
+        )
+        for version, record in stored
+    ]
 
 
 def _current_versions(

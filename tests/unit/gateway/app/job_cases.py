@@ -38,9 +38,9 @@ from consilium.gateway.subscriptions import schema as subscriptions, topics
 from consilium.gateway.subscriptions.models import ACTIVE, Subscription
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.store import Store
-from consilium.ingest.matching import dependencies, patient_index
+from consilium.ingest.matching import dependencies, patient_index, unread_files
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
-from consilium.ingest.matching.tables import ACCOUNTS, DETAILS, RECLASSIFICATIONS
+from consilium.ingest.matching.tables import ACCOUNTS, DETAILS, RECLASSIFICATIONS, UNREAD_FILES
 from consilium.ledger import codec
 from consilium.ledger.execution import Event
 
@@ -177,6 +177,13 @@ async def _reclassifications(site):
     """The ledger does not know these patients, so their charts have nothing to classify."""
     store_each(site, dependencies.queue, lambda patient: patient)
     return counter(site, RECLASSIFICATIONS)
+
+
+@case("categories.letters")
+async def _unread_files(site):
+    """The ledger does not know these patients, so they have no file to read."""
+    unread_files.queue(site.database, [unread_files.UnreadFile(patient, RECORD) for patient in PATIENTS])
+    return counter(site, UNREAD_FILES)
 
 
 @case("categories.events")
