@@ -11,7 +11,7 @@ from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people
 from scripts.tooling import faxes
 from tests.simulation.medication_states import FINISHED, Patient
-from tests.unit.ingest.classification.test_letters import pdf
+from tests.unit.ingest.classification.pdf_files import pdf
 
 ORDINARY = "We treated your patient for pneumonia, and she went home today.\nPlease stop ramipril."
 

@@ -202,6 +202,8 @@ export default {
   "claims.x12_unwritable": ["The data cannot be written as a valid X12 transaction.", "Correct or add the value of the element that the message names."],
   "claims.year_unknown": ["This node does not have all of the blocks that are needed to compute the metrics.", "Use a node that has the whole year. The message says what is missing."],
   "classification.bad_table": ["A classification table is not valid JSON, has the wrong structure or version, or names an unknown sensitivity category.", "Correct the document that the message names; docs/concepts/classification.md describes its shape."],
+  "classification.busy": ["This machine was too busy to read a letter's file, so the letter is still restricted.", "The gateway tries again. If that keeps failing, give it more processors or memory."],
+  "classification.no_tesseract": ["intake.scan_languages is set, but this machine cannot read scans, so they stay restricted.", "Install Tesseract with those languages, for example with `apt-get install tesseract-ocr tesseract-ocr-deu`, and install Consilium with the extra `imaging`."],
   "cli.ambiguous": ["A name or id prefix matches more than one known entry.", "Enter more digits of the id, or the full id. `consilium names list` shows the known names."],
   "cli.bad_value": ["An argument has the wrong format, such as an id that is not 32 hexadecimal digits or a time that is neither a date nor a duration.", "Correct the argument that the message names. The command's `--help` has an example."],
   "cli.core_dumps": ["The operating system did not let this process disable core dumps, which would contain its keys.", "Configure the program's sandbox to allow setrlimit(RLIMIT_CORE) and prctl(PR_SET_DUMPABLE)."],

@@ -60,7 +60,7 @@ _RTF_PICTURE_MARKUP: Final = re.compile(r"\{[^{}]*\}|\\[a-z]+-?\d*|\s")
 
 def read_rtf(source: str) -> tuple[str, str, list[str]]:
     """Return the result of `read_pdf` for one or more RTF documents, and the plain text between them."""
-    texts, image_hashes, position = [], [], 0
+    texts, image_hashes, position = list[str](), list[str](), 0
     unread_part = "an image or an embedded file" if _RTF_EMBEDDED.search(source) else ""
     while (start := source.find("{\\rtf", position)) >= 0:
         end, pictures = _rtf_document(source, start)

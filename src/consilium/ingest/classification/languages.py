@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from consilium.ingest.classification.word_list import letter_words
 
 if TYPE_CHECKING:
-    from py3langid.langid import LanguageIdentifier
+    from py3langid.langid import LanguageIdentifier  # type: ignore[import-untyped]
 
 SUPPORTED: Final = ("en", "de", "fr", "es", "it", "nl", "pt")
 LEAD_MIN: Final = 20

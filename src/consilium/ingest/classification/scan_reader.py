@@ -14,7 +14,7 @@ import subprocess
 import sys
 from collections.abc import Collection, Iterator
 from itertools import groupby
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -51,7 +51,7 @@ _CLOSING: Final = re.compile(
     r"|hochachtung\w*|cordialement|confraternellement|atentamente|saluti|groet|hoogachtend|cumprimentos)\W*"
 )
 
-_Mask = NDArray[np.bool_]
+_Mask: TypeAlias = NDArray[np.bool_]
 
 
 class _Word(NamedTuple):
@@ -122,7 +122,7 @@ def _recognise(page: Image.Image, languages: str) -> list[_Word]:
 
 def _printed(words: list[_Word]) -> list[_Word]:
     """Return the sure words, and the doubtful ones that have the size of the sure words in their line."""
-    printed_words = []
+    printed_words: list[_Word] = []
     for _, line in groupby(words, lambda word: (word.paragraph, word.line)):
         line_words = list(line)
         heights = [word.height for word in line_words if word.confidence >= CONFIDENCE_MIN]
