@@ -1,7 +1,7 @@
 """Find the records that may be parts of an erased record, although nothing proves it any more.
 
 For example, an earlier release erased a letter, and with it the only reference to its PDF. A file that no record names
-may be that PDF, or a document of its own. Only the patient can tell, so no node ever erases such a record by itself.
+may be that PDF, or a document of its own. Only the patient can tell, so no node erases such a record automatically.
 """
 
 from __future__ import annotations
