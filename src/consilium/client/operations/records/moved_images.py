@@ -46,13 +46,15 @@ class ImageRenamer:
         self._patches: defaultdict[bytes, list[Patch]] = defaultdict(list)
 
     async def prepare(self, batches: Sequence[Batch]) -> None:
-        """Read the batches, and find what must change. Raises Refused `dicom.invalid`, and as `open_copy`."""
+        """Find what must change in the batches. Raises Refused `records.names_wrong_patient`, and as `open_copy`."""
         try:
             for batch in batches:
                 await self._prepare_batch(batch)
         except (ValueError, IndexError, msgspec.DecodeError) as error:
             advice = "delete the study, and let the archive send it for the right patient"
-            raise Refused("dicom.invalid", f"the patient in a file cannot be replaced; {advice}") from error
+            raise Refused(
+                "records.names_wrong_patient", f"the patient in a file cannot be replaced; {advice}"
+            ) from error
 
     def renamed(self, source_id: bytes, copy: Content) -> Content:
         """Return the copy of a record with its changes."""
