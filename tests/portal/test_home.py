@@ -25,22 +25,18 @@ pytestmark = [
 ]
 
 FIRST_CONTENT_BYTES_MAX = 600_000
-ALL_MEDICINES_BYTES_MAX = 850_000
+WHOLE_PAGE_BYTES_MAX = 1_100_000
 REQUESTS_MAX = 40
 MEDICINES = "[data-section=medicines] .name-of"
 APPOINTMENT = "[data-section=appointment]"
-MARK_MOMENTS = f"""
-for (const [name, selectors] of Object.entries({{
-  first: ["{MEDICINES}", "{APPOINTMENT} li"], all: ["cs-home .medicines:not(:has(.busy))"],
-}})) {{
-  new MutationObserver((_, observer) => {{
-    if (!selectors.every((selector) => document.querySelector(selector))) return;
-    observer.disconnect();
-    fetch(`/portal.json?${{name}}`);
-  }}).observe(document, {{ childList: true, subtree: true }});
-}}
+MARK_FIRST_CONTENT = f"""
+new MutationObserver((_, observer) => {{
+  if (!document.querySelector("{MEDICINES}") || !document.querySelector("{APPOINTMENT} li")) return;
+  observer.disconnect();
+  fetch("/portal.json?first");
+}}).observe(document, {{ childList: true, subtree: true }});
 """
-"""The page sends a request when each kind of content appears, so the counts do not depend on the test's speed."""
+"""The page sends a request when the content appears, so the count does not depend on the test's speed."""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -57,7 +53,7 @@ async def test_a_first_visit_shows_prescriptions_and_the_appointment_within_its_
     role = state.roles["patient"]
     config = await asyncio.to_thread(demo.network.institutions[role.site].node.config)
     await demo.wait_level()
-    await page.add_init_script(MARK_MOMENTS)
+    await page.add_init_script(MARK_FIRST_CONTENT)
     async with counting_proxy(config.rpc.port) as traffic:
         await page.goto(login_link(f"http://{LOOPBACK}:{traffic.port}/", role, state.patient_data))
         await page.get_by_role("link", name="1 unread message").wait_for()
@@ -65,7 +61,7 @@ async def test_a_first_visit_shows_prescriptions_and_the_appointment_within_its_
         names = await page.locator(MEDICINES).all_inner_texts()
         assert "Ramipril 5 mg" in names
         assert traffic.before("/portal.json?first") <= FIRST_CONTENT_BYTES_MAX
-        assert traffic.before("/portal.json?all") <= ALL_MEDICINES_BYTES_MAX
+        assert traffic.byte_count <= WHOLE_PAGE_BYTES_MAX
         assert len(traffic.requests) <= REQUESTS_MAX
         await visitor.look("home")
         for width in (1024, 1440):

@@ -20,6 +20,8 @@ const AT_ONCE = 64;
 /** From this many records, saving the custodians' time is worth the risk of another round trip. */
 const MANY_RECORDS = 32;
 const SPARE_AFTER_MS = 2_000;
+/** A slow connection may still be receiving the envelopes from the session's node, and a spare custodian would send them again. */
+const OWN_ANSWER_MS_MAX = 15_000;
 const ATTEMPTS = 5;
 const PAUSE_MS = 500;
 const RESHARED_MS = 10_000;
@@ -102,7 +104,7 @@ async function fetchOnce(session, asked, progress) {
     const spares = new Spares();
     const others = custodiansElsewhere(known, asked, allowed).then(({ needed, spare, envelopeSources }) => {
       const first = (isSparing ? needed : [...needed, ...spare]).map((node) => ask(node, envelopeSources.has(node.id)));
-      return [...first, spares.after([...own, ...first], () => (isSparing ? spare.map((node) => ask(node)) : []))];
+      return [...first, spares.after(own, first, () => (isSparing ? spare.map((node) => ask(node)) : []))];
     });
     try {
       for await (const answers of asTheyCome([...own, others])) {
@@ -138,10 +140,15 @@ class Spares {
   #insufficientCount = 0;
   #isCancelled = false;
 
-  /** Returns the requests that `ask` makes once the `first` requests have proved too slow or too few. */
-  async after(first, ask) {
-    if (!this.#isCancelled) this.#timer = setTimeout(this.#decision.resolve, SPARE_AFTER_MS);
-    Promise.allSettled(first).then((results) => {
+  /** Returns the requests that `ask` makes once the `own` and `remote` requests have proved too slow or too few. */
+  async after(own, remote, ask) {
+    const decideAfter = (delayMs) => {
+      clearTimeout(this.#timer);
+      if (!this.#isCancelled) this.#timer = setTimeout(this.#decision.resolve, delayMs);
+    };
+    decideAfter(OWN_ANSWER_MS_MAX);
+    Promise.race(own.map((request) => request.catch(() => {}))).then(() => this.#answerCount === Infinity && decideAfter(SPARE_AFTER_MS));
+    Promise.allSettled([...own, ...remote]).then((results) => {
       clearTimeout(this.#timer);
       this.#answerCount = results.filter(({ status }) => status === "fulfilled").length;
       this.insufficient(this.#insufficientCount);

@@ -11,7 +11,7 @@ const METHODS = new Set(["events.list", "institutions.ask", "letters.fetch", "no
 /** A node's default limit is 64 (`rpc.connection_in_flight_max`). */
 const WAITING_MAX = 48;
 /** A phone that changes its network is not told that a connection has ended, so a silent socket is closed. */
-const SILENCE_MS = 5_000;
+const SILENCE_MS = { idle: 5_000, waiting: 15_000 };
 /** Some proxies refuse WebSockets. */
 const PAUSE_AFTER_FAILURE_MS = 60_000;
 
@@ -36,9 +36,10 @@ class SharedSocket {
 
   async ask(id: number, body: string): Promise<unknown> {
     if (this.replaceableMs < Infinity || this.#waiting.size >= WAITING_MAX) return undefined;
-    if (!this.#waiting.size) this.#restartTimer();
     void this.#opened.promise.then(() => this.#socket.readyState === WebSocket.OPEN && this.#socket.send(body));
-    return new Promise((resolve) => this.#waiting.set(id, resolve));
+    const answer = new Promise((resolve) => this.#waiting.set(id, resolve));
+    if (this.#waiting.size === 1) this.#restartTimer();
+    return answer;
   }
 
   #receive(text: string): void {
@@ -55,7 +56,7 @@ class SharedSocket {
 
   #restartTimer(): void {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#close(), SILENCE_MS);
+    this.#timer = setTimeout(() => this.#close(), SILENCE_MS[this.#waiting.size ? "waiting" : "idle"]);
   }
 
   #close(): void {

@@ -109,6 +109,8 @@ class Place extends Part {
     const loadRoles = () => (home ? refreshRelations(session).catch(() => {}) : null);
     const isOwnHome = page.name === "home" && !this.#isForOther;
     const roles = isOwnHome ? null : loadRoles();
+    if (isOwnHome) homePrescriptions.begin();
+    else homePrescriptions.end();
     let replacement;
     try {
       [replacement] = await Promise.all([page.replacement?.(shift, path), page.load(), this.#isForOther && roles]);

@@ -25,21 +25,10 @@ class HomePage extends WalletChartPage {
   declare allPages: Listed[];
   #chart!: PortalChart;
   #inputs: unknown[] = [];
-  #endStage = (): void => {};
-
-  override connectedCallback(): void {
-    this.#endStage = homePrescriptions.begin();
-    super.connectedCallback();
-  }
-
-  override disconnectedCallback(): void {
-    super.disconnectedCallback();
-    this.#endStage();
-  }
 
   override willUpdate(): void {
     const { source, prescriptions } = this;
-    if (!prescriptions.isLoading) this.#endStage();
+    if (!prescriptions.isLoading) homePrescriptions.end();
     const inputs = [source.records, source.loading, prescriptions, language()];
     if (inputs.every((input, index) => input === this.#inputs[index])) return;
     this.#inputs = inputs;

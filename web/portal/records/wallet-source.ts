@@ -38,10 +38,10 @@ class WalletSource extends ChartSource {
   }
 
   protected async load(signal: AbortSignal): Promise<void> {
-    const endStage = this.loading ? firstRecords.begin() : () => {};
+    if (this.loading) firstRecords.begin();
     await this.#started.catch(() => {}); // `watch` reports the error.
     await homePrescriptions.ended();
-    signal.throwIfAborted();
+    if (signal.aborted) return firstRecords.end();
     const known = this.records.map((record) => record.recordId);
     const request = { ...this.home.forWorker, patient: this.patient, known, height: this.#height };
     let index = new Map<string, RecordMetadata>();
@@ -58,12 +58,12 @@ class WalletSource extends ChartSource {
           ...report.large.map(({ record, header, size }) => decodeHeader(index.get(record)!, header, size)),
         ];
         if (opened.length > 0) this.records = [...this.records, ...opened];
-        endStage();
+        firstRecords.end();
         if (report.failure) failure = new Refused(report.failure.code, report.failure.detail);
       }
       this.notify();
     };
-    await task("chart", request, { progress, signal, reuse: true }).finally(endStage); // A new worker would compile libsodium for each update.
+    await task("chart", request, { progress, signal, reuse: true }).finally(() => firstRecords.end()); // A new worker would compile libsodium for each update.
     this.failure = failure;
   }
 
