@@ -31,7 +31,7 @@ from tests.cluster.imaging_fixtures import (
     running_region,
 )
 from tests.cluster.ordinary_care_fixtures import create
-from tests.support.dicom_samples import REFUSALS, SAMPLES, VALID
+from tests.support.dicom_samples import REFUSALS, SAMPLES, VALID, rejection_note
 from tests.support.servers.orthanc import running_orthanc
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
@@ -346,6 +346,31 @@ async def test_bad_requests_get_the_standards_statuses(region):
         assert (await region.hospital.get(path)).status == 404, path
     for accept in ("text/html", "application/dicom; transfer-syntax=1.2.840.10008.1.2.4.50"):
         assert (await region.hospital.get(image, accept)).status == 406
+
+
+async def test_a_rejected_image_is_hidden_and_an_implicit_file_is_converted(region):
+    ada, study = await region.patient(), f"studies/{study_uid(81)}"
+    datasets = [pydicom.dcmread(io.BytesIO(file)) for file in generate_study(ada.resource, 3, seed=81)]
+    files = []
+    for dataset, height in zip(datasets, (20, 0, 10), strict=True):
+        dataset.update({"InstanceNumber": None, "ImagePositionPatient": [0, 0, height]})
+        dataset.ImageOrientationPatient = [1, 0, 0, 0, 1, 0]
+        dataset.file_meta.TransferSyntaxUID = pydicom.uid.ImplicitVRLittleEndian
+        dataset.save_as(file := io.BytesIO())
+        files.append(file.getvalue())
+    highest, lowest, rejected = (dataset.SOPInstanceUID for dataset in datasets)
+    await region.hospital.store(files)
+    await region.hospital.store([rejection_note(files[0], rejected)])
+    series = f"{study}/series/{datasets[0].SeriesInstanceUID}"
+    rows = (await region.hospital.get(f"{series}/instances")).json
+    assert [row["00080018"]["Value"][0] for row in rows] == [lowest, highest]
+    assert rows[0]["00200020"]["Value"] == ["L", "P"]
+    assert (await region.hospital.get(f"{series}/instances/{rejected}")).status == 404
+    accept = "application/dicom; transfer-syntax=1.2.840.10008.1.2.1"
+    converted = pydicom.dcmread(
+        io.BytesIO((await region.hospital.get(f"{series}/instances/{lowest}", accept)).body)
+    )
+    assert (converted.is_implicit_VR, converted.PixelData) == (False, datasets[1].PixelData)
 
 
 async def test_one_orthanc_sends_a_study_and_another_retrieves_it(region, tmp_path):

@@ -1,5 +1,6 @@
 """The sample files in pydicom's wheel. They are read by path, because `get_testdata_file` may download others."""
 
+import io
 from pathlib import Path
 
 import pydicom
@@ -25,3 +26,23 @@ REFUSALS = {
 }
 """The invalid files, each with words that its refusal must contain."""
 VALID = {name: path for name, path in SAMPLES.items() if name not in REFUSALS}
+
+
+def rejection_note(file, rejected_uid, code="113037"):
+    """Return an archive's note that rejects an instance in the series of this file."""
+
+    def item(**attributes):
+        dataset = pydicom.Dataset()
+        dataset.update(attributes)
+        return [dataset]
+
+    note = pydicom.dcmread(io.BytesIO(file))
+    instances = item(ReferencedSOPInstanceUID=rejected_uid)
+    series = item(SeriesInstanceUID=note.SeriesInstanceUID, ReferencedSOPSequence=instances)
+    note.CurrentRequestedProcedureEvidenceSequence = item(ReferencedSeriesSequence=series)
+    note.ConceptNameCodeSequence = item(CodeValue=code, CodingSchemeDesignator="DCM")
+    note.SOPClassUID, note.Modality = "1.2.840.10008.5.1.4.1.1.88.59", "KO"
+    note.SOPInstanceUID, note.SeriesInstanceUID = pydicom.uid.generate_uid(), pydicom.uid.generate_uid()
+    del note.PixelData
+    note.save_as(output := io.BytesIO())
+    return output.getvalue()

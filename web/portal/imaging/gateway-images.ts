@@ -9,7 +9,7 @@ import type { Instance, StudyImages } from "./images.ts";
 
 type Attributes = Record<string, { Value?: unknown[] } | undefined>;
 
-const TAGS = { series: "0020000E", instance: "00080018", frames: "00280008", rows: "00280010", syntax: "00083002" };
+const TAGS = { series: "0020000E", instance: "00080018", frames: "00280008", rows: "00280010", syntax: "00083002", orientation: "00200020", laterality: "00200062" };
 /** The transfer syntaxes of JPEG Lossless and JPEG-LS, for which the gateway has no decoder. */
 const LOCALLY_DECODED = /^1\.2\.840\.10008\.1\.2\.4\.(57|70|80|81)$/;
 const NOT_ACCEPTABLE = 406;
@@ -18,7 +18,8 @@ const NO_CONTENT = 204;
 function instanceOf(attributes: Attributes): Instance {
   const value = (name: keyof typeof TAGS) => attributes[TAGS[name]]?.Value?.[0];
   const frames = value("rows") ? Number(value("frames")) || 1 : 0;
-  return { series: String(value("series")), uid: String(value("instance")), transferSyntax: String(value("syntax")), frames };
+  return { series: String(value("series")), uid: String(value("instance")), transferSyntax: String(value("syntax")), frames,
+    orientation: attributes[TAGS.orientation]?.Value?.map((direction) => String(direction)[0]).join(""), laterality: value("laterality") as string | undefined };
 }
 
 export async function gatewayImages({ shift: { fhir }, patient, purpose }: ClinicianSource, study: Json, signal: AbortSignal): Promise<StudyImages> {

@@ -8,6 +8,10 @@ export interface Instance {
   frames: number;
   /** The file's size in bytes, if it is known. */
   size?: number;
+  /** The patient's directions at the image's right and bottom edge, such as "LP", if the file states them. */
+  orientation?: string;
+  /** "R" or "L" if it shows one of a pair of body parts. */
+  laterality?: string;
 }
 
 /** The width and centre of the displayed range of values. */

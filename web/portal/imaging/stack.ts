@@ -11,6 +11,16 @@ export interface Frame {
   frame: number;
 }
 
+const OPPOSITES: Record<string, string> = { R: "L", L: "R", A: "P", P: "A", H: "F", F: "H" };
+
+/** Labels the image's edges with the patient's directions, and names the side of a paired body part. */
+function sideLabels({ orientation = "", laterality = "" }: Instance): unknown {
+  const [right, bottom] = orientation;
+  const edges = OPPOSITES[right] && OPPOSITES[bottom] ? Object.entries({ left: OPPOSITES[right], right, top: OPPOSITES[bottom], bottom }) : [];
+  return [edges.map(([edge, letter]) => html`<abbr class="side ${edge}" title=${t(`imaging.side.${letter}`)}>${letter}</abbr>`),
+    ["R", "L"].includes(laterality) ? html`<span class="side corner">${t(`imaging.side.${laterality}`)}</span>` : nothing];
+}
+
 class ImageStack extends Part {
   static override properties = {
     images: { attribute: false }, frames: { attribute: false }, window: { attribute: false },
@@ -65,6 +75,7 @@ class ImageStack extends Part {
     const caption = shown ? t("imaging.position", { number: frames.indexOf(shown.frame) + 1, total: frames.length }) : "";
     return html`<div class="screen" @wheel=${(event: WheelEvent) => this.#turnWheel(event)}>
         <canvas role="img" aria-label=${caption} ?hidden=${!shown?.isDrawn}></canvas>
+        ${shown?.isDrawn ? sideLabels(shown.frame.instance) : nothing}
         ${shown?.isDrawn || this.problem ? nothing : html`<p>${t(shown ? "imaging.undisplayable" : "shell.loading")}</p>`}</div>
       ${frames.length > 1 ? html`<input type="range" min="1" max=${frames.length} aria-label=${t("imaging.image")} .value=${String(this.position + 1)}
         @input=${(event: Event) => (this.position = (event.target as HTMLInputElement).valueAsNumber - 1)}>` : nothing}

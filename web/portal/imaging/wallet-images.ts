@@ -12,6 +12,9 @@ import type { Instance, StudyImages } from "./images.ts";
 /** A file at the bytes from `offset` of its batch's concatenated records. Each but the last has `packBytes`. */
 interface StoredInstance extends Instance {
   number?: number;
+  position?: number;
+  /** The UIDs that it rejects, if it is an archive's rejection note. */
+  rejects?: string[];
   offset: number;
   size: number;
   content: string[];
@@ -47,9 +50,10 @@ export async function walletImages(source: ChartSource, study: Json, signal: Abo
     const indexes = await Promise.all(batches.slice(start, start + CONCURRENT_INDEXES_MAX).map((batch) => instancesOf(reader, batch)));
     for (const instance of indexes.flat()) byUid.set(instance.uid, instance);
   }
+  for (const uid of [...byUid.values()].flatMap(({ rejects }) => rejects ?? [])) byUid.delete(uid);
   const fileName = (uid: string) => uid.replace(/[^\d.]|^\.+/g, "_");
   return {
-    instances: [...byUid.values()].toSorted((a, b) => (a.number ?? 0) - (b.number ?? 0)),
+    instances: [...byUid.values()].toSorted((a, b) => (a.number ?? 0) - (b.number ?? 0) || (a.position ?? 0) - (b.position ?? 0)),
     viewerUrl: "",
     render: localRenderer(({ uid }) => partsOf(reader, byUid.get(uid)!, signal), signal),
     archive: async () => downloadZip([...byUid.values()].map((instance) => {

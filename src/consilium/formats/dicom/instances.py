@@ -22,9 +22,11 @@ from pydicom.datadict import dictionary_has_tag, dictionary_VR, tag_for_keyword
 from pydicom.filereader import read_dataset
 from pydicom.uid import UID, DeflatedExplicitVRLittleEndian, MPEGTransferSyntaxes
 
-from consilium.formats.dicom import attributes as tags
+from consilium.formats.dicom import attributes as tags, geometry
 from consilium.formats.dicom.attributes import number_of, text_of
 from consilium.formats.dicom.layout import UID_PATTERN, Details, Elements, IndexedInstance, Span
+from consilium.formats.dicom.object_count import has_too_many_objects
+from consilium.formats.dicom.rejection_notes import rejected_uids
 from consilium.ledger.errors import Refused
 
 LOADED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -32,7 +34,7 @@ LOADED_BYTES_MAX: Final = 64 * 1024 * 1024
 READS_MAX: Final = 1_000_000
 """The parser reads twice for each attribute, so this limits the number of its objects."""
 DEFERRED_BYTES_MIN: Final = 2 * 1024 * 1024
-"""A larger value is not loaded, and becomes bulk data."""
+"""A larger value, other than a sequence, is not loaded and becomes bulk data."""
 BULK_BYTES_MIN: Final = 1024
 """A larger binary value becomes bulk data, unless the renderer needs it."""
 CONVERTED_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -119,7 +121,10 @@ class InstanceReader:
             file, end, shift = io.BytesIO(inflated), len(inflated), size_bytes
         source = _LimitedFile(file, end)
         is_implicit, is_little_endian = syntax == "1.2.840.10008.1.2", syntax != "1.2.840.10008.1.2.2"
+        if has_too_many_objects(file, is_implicit, is_little_endian):
+            raise _invalid("its attributes are too large or too many")
         dataset = read_dataset(source, is_implicit, is_little_endian, defer_size=DEFERRED_BYTES_MIN)
+        _load_sequences(dataset, source)
         attributes, bulk = _take_bulk(dataset, end)
         attributes = dict(sorted((attributes | self._convert(dataset, 0)).items()))
         for tag, name in _REQUIRED_UIDS.items():
@@ -137,6 +142,10 @@ class InstanceReader:
             columns=number_of(attributes, tags.COLUMNS),
             bits=number_of(attributes, tags.BITS_ALLOCATED),
             size=size_bytes,
+            position=geometry.position_of(attributes),
+            orientation=geometry.orientation_of(attributes),
+            laterality=geometry.laterality_of(attributes),
+            rejects=rejected_uids(attributes),
         )
         bulk = {tag: (offset + shift, min(size, end - offset)) for tag, (offset, size) in bulk.items()}
         return Instance(entry, Details(attributes, bulk, fragments, frame_bits), inflated)
@@ -163,7 +172,8 @@ class InstanceReader:
         """Convert an attribute. A value that cannot be decoded keeps its bytes, with the representation UN."""
         content = (raw.value or b"") if raw.is_raw else b""
         self._converted_bytes += len(content)
-        if self._converted_bytes > CONVERTED_BYTES_MAX and len(content) > BULK_BYTES_MIN:
+        is_large = len(content) > BULK_BYTES_MIN and _representation(raw) != "SQ"
+        if is_large and self._converted_bytes > CONVERTED_BYTES_MAX:
             return _undecoded(content)
         try:
             element = dataset[raw.tag]
@@ -208,6 +218,14 @@ def _representation(raw: Any) -> str:
     return {"OB or OW": "OW"}.get(representation, str(representation) if len(representation) == 2 else "UN")
 
 
+def _load_sequences(dataset: Any, source: _LimitedFile) -> None:
+    """Load the sequences that the parser has deferred, because viewers need those of an enhanced image's frames."""
+    for tag, raw in list(dataset.items()):
+        if raw.is_raw and raw.value is None and raw.length and _representation(raw) == "SQ":
+            source.seek(raw.value_tell)
+            dataset[tag] = raw._replace(value=source.read(raw.length))
+
+
 def _take_bulk(dataset: Any, end: int) -> tuple[Elements, dict[str, Span]]:
     """Remove the large values from a data set. Return their attributes without values, and their places."""
     attributes, bulk = {}, {}
@@ -220,7 +238,7 @@ def _take_bulk(dataset: Any, end: int) -> tuple[Elements, dict[str, Span]]:
         is_binary = representation in _BINARY_REPRESENTATIONS
         is_large = is_binary and BULK_BYTES_MIN < raw.length < _UNDEFINED_LENGTH and tag.group != _IMAGE_GROUP
         if raw.length and (is_large or raw.value is None or name in tags.PIXEL_TAGS):
-            attributes[name] = {"vr": "UN" if representation == "SQ" else representation}
+            attributes[name] = {"vr": representation}
             bulk[name] = (raw.value_tell, raw.length)
             del dataset[tag]
     return attributes, bulk

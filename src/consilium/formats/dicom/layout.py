@@ -62,10 +62,16 @@ class IndexedInstance(msgspec.Struct, frozen=True, rename="camel"):
     """The BLAKE2b-256 hash of the file, in hexadecimal."""
     offset: Count = 0
     details: Span = (0, 0)
+    position: float = 0.0
+    """This and the next two are the results of `geometry`. Releases before 0.6.0 did not store them."""
+    orientation: str = ""
+    laterality: str = ""
+    rejects: tuple[str, ...] = ()
+    """The UIDs of the instances that it rejects, if it is an archive's rejection note."""
 
-    def viewing_order(self, series: Elements) -> tuple[int, str, int]:
+    def viewing_order(self, series: Elements) -> tuple[int, str, int, float]:
         """Return the instance's sort key, given the attributes of its series."""
-        return number_of(series, SERIES_NUMBER) or 0, self.series, self.number or 0
+        return number_of(series, SERIES_NUMBER) or 0, self.series, self.number or 0, self.position
 
 
 class BatchIndex(msgspec.Struct, frozen=True, rename="camel"):

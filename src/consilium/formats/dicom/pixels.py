@@ -5,10 +5,12 @@ Sources: DICOM PS3.3, C.7.6.3 and C.11; PS3.18, section 8.3.5.
 
 from __future__ import annotations
 
+import base64
 import io
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import numpy as np
@@ -17,24 +19,29 @@ from pydicom import Dataset, FileMetaDataset
 from pydicom.encaps import encapsulate
 from pydicom.pixels import apply_color_lut, apply_modality_lut, apply_voi, get_decoder
 
-from consilium.formats.dicom.attributes import FRAME_COUNT, PIXEL_TAGS, items_of
+from consilium.formats.dicom.attributes import FRAME_COUNT, PIXEL_TAGS, items_of, number_of, values_of
 from consilium.formats.dicom.layout import Details
 from consilium.ledger.errors import Refused
 
 _SHARED_GROUPS, _FRAME_GROUPS = "52009229", "52009230"
-_DISPLAY_GROUPS: Final = ("00289132", "00289145")
-"""The functional groups in which an enhanced image has its window and its rescaling."""
+_DISPLAY_GROUPS: Final = ("00289132", "00289145", "00289110")
+"""The functional groups in which an enhanced image has its window, its rescaling and its pixel spacing."""
+_SHAPE_TAGS: Final = ("00280030", "00181164", "00182010", "00280034")
+"""The attributes that give a pixel's height and width, beginning with the most exact."""
+STRETCH_MAX: Final = 16
+STRETCHED_SIDE_MAX: Final = 8_192
 _WHITE: Final = 255
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """A frame's stored bytes. `position` counts from 0."""
+    """A frame's stored bytes. `position` counts from 0, and `overlays` has the bulk data of `overlay_tags`."""
 
     details: Details
     transfer_syntax: str
     position: int
     content: bytes
+    overlays: Mapping[str, bytes] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,12 +83,50 @@ def render(frame: Frame, options: Rendering) -> bytes:
             pixels = pixels >> max(0, dataset.BitsStored - 8)
         else:
             pixels = _grey_levels(pixels, dataset, options.window)
-        image = _cropped(Image.fromarray(pixels.astype(np.uint8)), *options.region)
+        pixels = pixels.astype(np.uint8)
+        for tag in overlay_tags(frame.details.attributes):
+            _draw_overlay(pixels, frame, tag)
+        image = _with_square_pixels(_cropped(Image.fromarray(pixels), *options.region), frame)
         if options.viewport:
             image = ImageOps.contain(image, options.viewport)
         output = io.BytesIO()
         image.save(output, options.media_type.removeprefix("image/"), quality=options.quality)
         return output.getvalue()
+
+
+def overlay_tags(tags: Iterable[str]) -> list[str]:
+    """Return those of the tags that hold an overlay's bits, such as a radiographer's side marker."""
+    return [tag for tag in tags if re.fullmatch(r"60[01][02468ACE]3000", tag)]
+
+
+def _draw_overlay(pixels: Any, frame: Frame, tag: str) -> None:
+    """Draw an overlay in white, or in black where the image is bright (PS3.3, C.9.2)."""
+    attributes, group = frame.details.attributes, tag[:4]
+    rows, columns, frame_count, first_frame = (
+        number_of(attributes, group + element) or 0 for element in ("0010", "0011", "0015", "0051")
+    )
+    plane = frame.position - max(first_frame - 1, 0) if frame_count else 0
+    content = frame.overlays.get(tag) or base64.b64decode(attributes[tag].get("InlineBinary", ""))
+    start, end = plane * rows * columns, (plane + 1) * rows * columns
+    if not 0 <= plane < max(frame_count, 1) or end > 8 * len(content):
+        return
+    bits = np.unpackbits(np.frombuffer(content[start // 8 : -(-end // 8)], np.uint8), bitorder="little")
+    top, left = (int(number) - 1 for number in (*values_of(attributes, f"{group}0050"), 1, 1)[:2])
+    is_set = bits[start % 8 :][: rows * columns].reshape(rows, columns)[max(-top, 0) :, max(-left, 0) :] > 0
+    covered = pixels[max(top, 0) :, max(left, 0) :][: is_set.shape[0], : is_set.shape[1]]
+    is_set = is_set[: covered.shape[0], : covered.shape[1]]
+    covered[is_set] = np.where(covered[is_set] > 3 * _WHITE // 4, 0, _WHITE)
+
+
+def _with_square_pixels(image: Any, frame: Frame) -> Any:
+    attributes = _frame_attributes(frame)
+    for sides in (values_of(attributes, tag) for tag in _SHAPE_TAGS):
+        if len(sides) == 2 and all(isinstance(side, int | float) and side > 0 for side in sides):
+            ratio = min(max(sides[0] / sides[1], 1 / STRETCH_MAX), STRETCH_MAX)
+            size = image.width * max(1 / ratio, 1), image.height * max(ratio, 1)
+            scale = min(max(STRETCHED_SIDE_MAX, *image.size) / max(size), 1)
+            return image.resize([max(round(side * scale), 1) for side in size], Image.Resampling.BILINEAR)
+    return image
 
 
 @contextmanager
@@ -93,13 +138,18 @@ def _decoding(frame: Frame) -> Iterator[None]:
         raise Refused("dicom.not_acceptable", reason) from error
 
 
-def _dataset(frame: Frame) -> Any:
-    """Build a data set that has only this frame."""
+def _frame_attributes(frame: Frame) -> dict[str, Any]:
     attributes = dict(frame.details.attributes)
     own_groups = items_of(attributes, _FRAME_GROUPS)[frame.position : frame.position + 1]
     for groups in (*items_of(attributes, _SHARED_GROUPS), *own_groups):
         for tag in _DISPLAY_GROUPS:
             attributes.update(*items_of(groups, tag)[:1])
+    return attributes
+
+
+def _dataset(frame: Frame) -> Any:
+    """Build a data set that has only this frame."""
+    attributes = _frame_attributes(frame)
     dataset = Dataset.from_json(
         {
             tag: element
@@ -127,10 +177,15 @@ def _grey_levels(pixels: Any, dataset: Any, window: tuple[float, float, str] | N
     if window is None and "WindowCenter" in dataset and dataset.get("WindowWidth"):
         centre, width = (float(np.ravel(value)[0]) for value in (dataset.WindowCenter, dataset.WindowWidth))
         window = (centre, width, str(dataset.get("VOILUTFunction", "linear")).lower())
+    if window is None and dataset.get("VOILUTSequence"):
+        levels = apply_voi(levels.astype(np.int32), dataset).astype(np.float32)
+        highest = max(2 ** dataset.VOILUTSequence[0].LUTDescriptor[2] - 1, float(levels.max()))
+        window = (highest / 2, highest, "linear-exact")
     if window is None:
-        if dataset.get("VOILUTSequence"):
-            levels = apply_voi(levels.astype(np.int32), dataset).astype(np.float32)
-        lowest, highest = float(levels.min()), float(levels.max())
+        shown_levels = levels[~_is_padding(pixels, dataset)]
+        lowest, highest = (
+            (float(shown_levels.min()), float(shown_levels.max())) if shown_levels.size else (0, 1)
+        )
         window = ((lowest + highest) / 2, highest - lowest, "linear-exact")
     centre, width, function = window
     if function == "linear":
@@ -141,6 +196,14 @@ def _grey_levels(pixels: Any, dataset: Any, window: tuple[float, float, str] | N
     levels *= -_WHITE if dataset.PhotometricInterpretation == "MONOCHROME1" else _WHITE
     levels += _WHITE / 2
     return levels.round(out=levels)
+
+
+def _is_padding(pixels: Any, dataset: Any) -> Any:
+    """Return which pixels only fill the space around the image (PS3.3, C.7.5.1.1.2)."""
+    limits = [dataset.get(name) for name in ("PixelPaddingValue", "PixelPaddingRangeLimit")]
+    # Devices often write a negative value as unsigned.
+    values = [int(np.array(limit).astype(pixels.dtype)) for limit in limits if isinstance(limit, int)]
+    return (pixels >= min(values)) & (pixels <= max(values)) if values else np.zeros(pixels.shape, bool)
 
 
 def _cropped(image: Any, left: int, top: int, width: int, height: int) -> Any:

@@ -23,6 +23,7 @@ READ_AHEAD_RECORDS: Final = 2
 INDEXES_AT_ONCE: Final = 6
 LOADED_BYTES_MAX: Final = 128 * 1024 * 1024
 """The limit for an index, a frame or an instance's details, which another member may have written."""
+CONVERSIONS_MAX: Final = 2
 PIECE_BYTES_MAX: Final = 1024 * 1024
 _PATIENT_GROUP: Final = "0010"
 
@@ -67,6 +68,8 @@ class BatchReader:
     """Reads batches. Its methods raise Refused `gateway.*`."""
 
     def __init__(self) -> None:
+        self.converters = asyncio.Semaphore(CONVERSIONS_MAX)
+        """Limits the whole files that are in memory for a change of their transfer syntax."""
         self._indexes: WeakKeyDictionary[OpenContents, dict[bytes, BatchIndex]] = WeakKeyDictionary()
         self._cached_records: BoundedCache[_Record, asyncio.Task[bytes]] = BoundedCache(CACHED_RECORDS_MAX)
 

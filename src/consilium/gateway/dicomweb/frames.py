@@ -16,7 +16,7 @@ from aiohttp import web
 
 from consilium.formats.dicom.attributes import PIXEL_TAGS
 from consilium.formats.dicom.layout import EXPLICIT_BIG_ENDIAN, EXPLICIT_LITTLE_ENDIAN, Details
-from consilium.formats.dicom.pixels import Frame, Rendering, decompress, render
+from consilium.formats.dicom.pixels import Frame, Rendering, decompress, overlay_tags, render
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.dicomweb import media
 from consilium.gateway.dicomweb.batches import LOADED_BYTES_MAX, Extent, StoredInstance
@@ -175,7 +175,12 @@ class FrameRoutes:
                 content = (bits & ((1 << details.frame_bits) - 1)).to_bytes(
                     details.frame_bits // 8 + 1, "little"
                 )
-            return await asyncio.to_thread(convert, Frame(details, entry.transfer_syntax, position, content))
+            overlays = {
+                tag: await self._batches.load([instance.extent(details.bulk[tag])])
+                for tag in overlay_tags(details.bulk)
+            }
+            frame = Frame(details, entry.transfer_syntax, position, content, overlays)
+            return await asyncio.to_thread(convert, frame)
 
 
 def _response(

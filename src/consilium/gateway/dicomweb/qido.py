@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from aiohttp import hdrs, web
 
-from consilium.formats.dicom import attributes as tags
+from consilium.formats.dicom import attributes as tags, geometry
 from consilium.formats.dicom.attributes import element
 from consilium.formats.dicom.imaging_study import study_attributes
 from consilium.formats.dicom.instances import tag_of
@@ -206,4 +206,8 @@ def _instance_row(instance: StoredInstance, url: str) -> Elements:
     if entry.frames:
         row |= {tags.ROWS: element("US", entry.rows), tags.COLUMNS: element("US", entry.columns)}
         row |= {tags.BITS_ALLOCATED: element("US", entry.bits), tags.FRAME_COUNT: element("IS", entry.frames)}
+    if entry.orientation:
+        row[geometry.PATIENT_ORIENTATION] = element("CS", *entry.orientation)
+    if entry.laterality:
+        row[geometry.IMAGE_LATERALITY] = element("CS", entry.laterality)
     return row

@@ -12,6 +12,7 @@ from aiohttp import web
 from consilium.database.imaging import ImagingStore
 from consilium.formats.dicom import attributes as tags
 from consilium.formats.dicom.layout import batches_of, uid_of
+from consilium.formats.dicom.rejection_notes import KEY_OBJECT_SELECTION, rejected_uids
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.merged import joined, other_accounts, with_other_accounts, without_blocked
@@ -139,7 +140,8 @@ class Studies:
         """Open a study under one decision for each author, and return the selected instances in viewing order.
 
         An author's later file replaces an earlier one with the same UID, but never replaces another author's file.
-        A moved file that names the wrong patient never replaces a corrected one.
+        A moved file that names the wrong patient never replaces a corrected one. An author's rejection note hides
+        the instances of that author that it names.
         """
         instances: dict[str, StoredInstance] = {}
         for patient, author in dict.fromkeys((entry.patient, entry.author) for entry in study.entries):
@@ -158,7 +160,14 @@ class Studies:
                 for batch in batches_of(entry.resource)
             }
             own_instances: dict[str, StoredInstance] = {}
+            rejected: set[str] = set()
             for batch, index in zip(batches, await self.batches.indexes(contents, batches), strict=True):
+                for note in (
+                    indexed for indexed in index.instances if indexed.sop_class == KEY_OBJECT_SELECTION
+                ):
+                    # An earlier release's index lacks `rejects`.
+                    note_details = await self.batches.details(StoredInstance(note, index, batch, contents))
+                    rejected.update(rejected_uids(note_details.attributes))
                 selected = [
                     StoredInstance(indexed, index, batch, contents)
                     for indexed in index.instances
@@ -173,5 +182,5 @@ class Studies:
                             if (other := own_instances.get(instance.entry.uid)) is None or other.right_patient
                         ]
                 own_instances |= {instance.entry.uid: instance for instance in selected}
-            instances = own_instances | instances
+            instances = {uid: own for uid, own in own_instances.items() if uid not in rejected} | instances
         return sorted(instances.values(), key=lambda instance: instance.entry.viewing_order(instance.series))

@@ -5,6 +5,7 @@ Source: DICOM PS3.18, section 10.4.
 
 from __future__ import annotations
 
+import asyncio
 import io
 import zipfile
 from collections.abc import AsyncGenerator, Sequence
@@ -14,6 +15,8 @@ from typing import Any, Final
 import msgspec
 from aiohttp import hdrs, web
 
+from consilium.formats.dicom.layout import EXPLICIT_LITTLE_ENDIAN, IndexedInstance
+from consilium.formats.dicom.transcoding import can_convert, to_default_syntax
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.dicomweb import media
 from consilium.gateway.dicomweb.batches import StoredInstance
@@ -45,16 +48,25 @@ def instance_url(request: web.Request, instance: StoredInstance) -> str:
 
 
 async def files(studies: Studies, request: web.Request, requester: FhirRequester) -> web.StreamResponse:
-    """Return files exactly as they were stored. The gateway never changes their transfer syntax."""
+    """Return files exactly as they were stored, unless the client accepts only the default transfer syntax."""
     instances = _in_stored_order(await requested_instances(studies, request, requester))
     if held_count := sum(instance.right_patient is not None for instance in instances):
         raise Refused("dicom.wrong_patient", f"files that must be sent again: {held_count}")
     media_type = media.choose(request, media.DICOM, ZIP)
     ranges = [media_range for media_range in media.accepted(request) if media_range.covers(media_type)]
     accepted_syntaxes = {media_range.transfer_syntax or "*" for media_range in ranges}
-    other_syntaxes = {instance.entry.transfer_syntax for instance in instances} - accepted_syntaxes
-    if other_syntaxes and "*" not in accepted_syntaxes:
-        raise Refused("dicom.not_acceptable", f"some files have the transfer syntax {min(other_syntaxes)}")
+    unaccepted = [
+        instance.entry
+        for instance in instances
+        if accepted_syntaxes.isdisjoint((instance.entry.transfer_syntax, "*"))
+    ]
+    for entry in unaccepted:
+        if EXPLICIT_LITTLE_ENDIAN not in accepted_syntaxes or media_type == ZIP or not can_convert(entry):
+            raise Refused(
+                "dicom.not_acceptable", f"some files have the transfer syntax {entry.transfer_syntax}"
+            )
+    if unaccepted:
+        return _response(request, ranges[0], await _converted_parts(studies, request, instances, unaccepted))
     pieces = studies.batches.stream([instance.extent() for instance in instances])
 
     async def parts() -> AsyncGenerator[PartStart | bytes, None]:
@@ -70,9 +82,47 @@ async def files(studies: Studies, request: web.Request, requester: FhirRequester
     if media_type == ZIP:
         headers = {"Content-Type": ZIP, "Content-Disposition": 'attachment; filename="study.zip"'}
         return StreamedDownload(_zipped(instances, pieces), headers)
-    if "instance" in request.match_info and ranges[0].name == media.DICOM and not ranges[0].is_multipart:
-        return media.single_response(media.DICOM, parts())
-    return media.multipart_response(media.DICOM, parts())
+    return _response(request, ranges[0], parts())
+
+
+def _response(
+    request: web.Request, preferred: media.MediaRange, parts: AsyncGenerator[PartStart | bytes, None]
+) -> web.StreamResponse:
+    if "instance" in request.match_info and preferred.name == media.DICOM and not preferred.is_multipart:
+        return media.single_response(media.DICOM, parts)
+    return media.multipart_response(media.DICOM, parts)
+
+
+async def _converted_parts(
+    studies: Studies,
+    request: web.Request,
+    instances: Sequence[StoredInstance],
+    unaccepted: Sequence[IndexedInstance],
+) -> AsyncGenerator[PartStart | bytes, None]:
+    """Convert one file at a time. The first is converted now, so that a missing codec is still answered with 406."""
+
+    async def convert(instance: StoredInstance) -> bytes:
+        async with studies.batches.converters:
+            return await asyncio.to_thread(to_default_syntax, await studies.batches.load([instance.extent()]))
+
+    converted_uids = {entry.uid for entry in unaccepted}
+    first = next(instance for instance in instances if instance.entry.uid in converted_uids)
+    first_file = await convert(first)
+
+    async def parts() -> AsyncGenerator[PartStart | bytes, None]:
+        for instance in instances:
+            entry, url = instance.entry, instance_url(request, instance)
+            if entry.uid in converted_uids:
+                file = first_file if instance is first else await convert(instance)
+                yield PartStart(f"{media.DICOM}; transfer-syntax={EXPLICIT_LITTLE_ENDIAN}", len(file), url)
+                yield file
+                continue
+            yield PartStart(f"{media.DICOM}; transfer-syntax={entry.transfer_syntax}", entry.size, url)
+            async with aclosing(studies.batches.stream([instance.extent()])) as pieces:
+                async for _, piece in pieces:
+                    yield piece
+
+    return parts()
 
 
 async def metadata(studies: Studies, request: web.Request, requester: FhirRequester) -> web.StreamResponse:
