@@ -16,11 +16,14 @@ from tests.unit.ingest.classification.pdf_files import pdf
 ORDINARY = "We treated your patient for pneumonia, and she went home today.\nPlease stop ramipril."
 
 
-async def send(patient, number, content):
-    world, encoded = patient.world, base64.b64encode(content).decode()
+async def send(patient, number, *contents):
+    world = patient.world
     segments = [
         f"TXA|1|18842-5^Discharge summary^LN||||||||||{number}|||||AU",
-        f"OBX|1|ED|18842-5^Discharge summary^LN||^AP^^Base64^{encoded}||||||F",
+        *(
+            f"OBX|{position}|ED|18842-5^Discharge summary^LN||^AP^^Base64^{base64.b64encode(content).decode()}||||||F"
+            for position, content in enumerate(contents, 1)
+        ),
     ]
     inputs.next_second(world)
     message = inputs.hl7_message(world, world.person(patient.name), "MDM^T02", number, segments)
@@ -57,6 +60,10 @@ async def play(_, world, story):
         assert await readable_files(ada) == [ordinary]
     await ada.wait(60)
     assert set(await readable_files(ada)) == {ordinary, delayed}
+
+    first, second = (faxes.fax_of(faxes.pages_of(f"{ORDINARY}\nThis is page {number}.")) for number in (1, 2))
+    await send(ada, "D4", first, second)
+    assert set(await readable_files(ada)) == {ordinary, delayed, first}
     print(FINISHED)
 
 

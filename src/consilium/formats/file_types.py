@@ -27,6 +27,8 @@ _SIGNATURES: Final = {
     XML: rb"(?:\xef\xbb\xbf)?\s*<(?:\?xml|ClinicalDocument)",
     PDF: rb"(?s:.*)%PDF-",
 }
+_ENDINGS: Final = {PDF: b"%%EOF", RTF: b"}", "image/png": b"IEND", "image/jpeg": b"\xff\xd9"}
+_ENCODED_FILE: Final = re.compile(r"[A-Za-z0-9+/\r\n]{40,}=*\s*")
 _BASE64_START: Final = re.compile(r"(?:[A-Za-z0-9+/]{4}){2,4}")
 
 
@@ -40,6 +42,25 @@ def is_encoded_file(text: str) -> bool:
     """Return whether a text begins like a known format in Base64."""
     start = _BASE64_START.match(text)
     return start is not None and bool(media_type_of(base64.b64decode(start[0])))
+
+
+def decoded_file(text: str) -> bytes:
+    """Return the file that a text holds in Base64, which may have line breaks, or no bytes if it holds none."""
+    try:
+        return (
+            base64.b64decode("".join(text.split()).rstrip("=") + "==")
+            if _ENCODED_FILE.fullmatch(text) and is_encoded_file(text)
+            else b""
+        )
+    except ValueError:
+        return b""
+
+
+def is_whole_file(text: str) -> bool:
+    """Return whether a text is a PDF, RTF or image file in Base64, and not only its first part."""
+    content = decoded_file(text)
+    ending = _ENDINGS.get(media_type_of(content))
+    return ending is not None and ending in content[-16:]
 
 
 def rtf_bytes(source: str) -> bytes:

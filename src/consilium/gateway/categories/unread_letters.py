@@ -19,12 +19,12 @@ from consilium.database.jobs import WorkQueue
 from consilium.ingest.classification import scans
 from consilium.ingest.classification.file_text import BUSY, FileText, read_file
 from consilium.ingest.classification.institution_table import table_of
-from consilium.ingest.classification.letters import decode_file
+from consilium.ingest.classification.letters import FILES_MAX, decode_file
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching import unread_files
 from consilium.ingest.matching.tables import UNREAD_FILES
 from consilium.ingest.matching.unread_files import UnreadFile
-from consilium.ingest.repair.letters import ReadFile, find_file
+from consilium.ingest.repair.letters import ReadFile, files_beside
 from consilium.ledger.errors import Refused
 
 FILE_TIMEOUT_S: Final = 2 * scans.READER_TIMEOUT_S
@@ -41,17 +41,18 @@ def unread_letters_job(
 
     async def release(file: UnreadFile) -> None:
         intake = await intake_for(file.patient)
-        element = await find_file(session, file.patient, await intake.own_records(file.patient), file.digest)
-        if element is None:
-            return
-        file_text = await asyncio.to_thread(_read, element, table.approved_images, languages)
-        if file_text.unread == BUSY:
-            raise Refused("classification.busy")
-        if file_text.unread:
-            _log.info("letters.unread", part=file_text.unread)
-        else:
-            scan = file_text if file_text.images else None
-            await intake.reclassify_letters(file.patient, "apply", ReadFile(file.digest, scan))
+        index, scan_texts = await intake.own_records(file.patient), dict[bytes, FileText]()
+        elements = await files_beside(session, file.patient, index, file.digest)
+        for digest, element in list(elements.items())[:FILES_MAX]:
+            file_text = await asyncio.to_thread(_read, element, table.approved_images, languages)
+            if file_text.unread == BUSY:
+                raise Refused("classification.busy")
+            if file_text.unread:
+                _log.info("letters.unread", part=file_text.unread)
+            elif file_text.images:
+                scan_texts[digest] = file_text
+        if elements:
+            await intake.reclassify_letters(file.patient, "apply", ReadFile(file.digest, scan_texts))
 
     async def handle(file: UnreadFile) -> None:
         if table.screens_letters and await session.state(PATIENTS, file.patient) is not None:

@@ -5,7 +5,6 @@ Every function here blocks, so call it off the event loop.
 
 from __future__ import annotations
 
-import base64
 import codecs
 import hashlib
 import html
@@ -15,7 +14,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from threading import BoundedSemaphore, Lock
 from typing import Final, NamedTuple
 
@@ -35,7 +33,13 @@ BUSY: Final = "a file that this machine was too busy to read"
 _reader_slots: Final = BoundedSemaphore(READERS_MAX)
 _CHARSET: Final = re.compile(r"charset=\"?([\w-]{1,40})", re.IGNORECASE)
 _MARKUP_TYPE: Final = re.compile(r"(text|application)/([\w.+-]*xml|html)\b")
-_UNDECLARED_TYPES: Final = ("", "application/octet-stream", "application/msword", file_types.RTF)
+_PLAIN_MARKUP: Final = re.compile(
+    r"<!doctype[^<>]*>|</?(?:html|head|title|meta|body|div|p|br|hr|h[1-6]|pre|span|font|b|i|u|em|strong|sub|sup|ul|li"
+    r"|table|thead|tbody|tr|td|th)(?:\s+(?!hidden|title)[\w:-]+=(?:\"[^\"<>]*\"|'[^'<>]*'))*\s*/?>",
+    re.IGNORECASE,
+)
+"""The tags that plain text can do without."""
+_HIDING_STYLE: Final = re.compile(r"line-through|display\s*:\s*none|hidden|vertical-align", re.IGNORECASE)
 _SPACED_LETTERS: Final = re.compile(r"(?<!\S)(?:[^\W\d_] ){2,}[^\W\d_](?![^\W_])")
 _SPACED_WORD_CHARS_MAX: Final = 24
 _TAG: Final = re.compile(r"</?(?:[\w-]++:)?([A-Za-z][\w-]*+)([^<>]*+)>")
@@ -62,11 +66,13 @@ class FileText(NamedTuple):
     """A file's text, and a description of a part that could not be read, which is empty if there is none.
 
     `images` has the SHA-256 hash of each image that may hold text. An institution can approve its logos by them.
+    `shown` is the text that a reader of RTF sees. It is empty if plain text would change the meaning.
     """
 
     text: str
     unread: str = ""
     images: tuple[str, ...] = ()
+    shown: str = ""
 
 
 _texts_by_digest: Final[BoundedCache[bytes, FileText]] = BoundedCache(TEXTS_CACHED_MAX)
@@ -78,14 +84,16 @@ def read_file(content_type: str, content: bytes) -> FileText:
     """Return a file's text. The content decides between the formats, because senders often declare the wrong one."""
     declared_type, media_type = content_type.strip().lower(), file_types.media_type_of(content)
     if media_type in (file_types.PDF, file_types.RTF):
-        file_text = _read_isolated(content)
+        file_text = _read_isolated(
+            "isolated_reader" if media_type == file_types.PDF else "rtf_reader", content
+        )
     elif media_type.startswith("image/"):
         file_text = FileText("", images=(hashlib.sha256(content).hexdigest(),))
     elif len(content) > MARKUP_BYTES_MAX:
         file_text = FileText("", TOO_LONG)
     elif media_type or _MARKUP_TYPE.match(declared_type):
         file_text = read_markup(_decode(content, content_type))
-    elif declared_type.startswith("text/") or (declared_type in _UNDECLARED_TYPES and b"\0" not in content):
+    elif declared_type.startswith("text/"):
         return read_text(_decode(content, content_type))
     else:
         file_text = FileText("", f"a file of type {content_type or 'unknown'}")
@@ -94,32 +102,37 @@ def read_file(content_type: str, content: bytes) -> FileText:
 
 def read_text(text: str) -> FileText:
     """Return the text of a field that may hold RTF, HTML or a file in Base64 instead of plain text."""
-    if file_types.is_encoded_file(text):
-        try:
-            return read_file("", base64.b64decode(text + "=="))
-        except ValueError:
-            return FileText("", "a damaged file")
+    if content := file_types.decoded_file(text):
+        return read_file("", content)
     if file_types.RTF_START in text:
-        return _checked(_read_isolated(file_types.rtf_bytes(f"{{\\rtf1}}{text}")))
+        return _checked(_read_isolated("rtf_reader", text.encode(errors="replace")))
     return _checked(read_markup(text) if _is_markup(text) else FileText(text))
 
 
 def is_plain(text: str) -> bool:
     """Return whether a text field holds neither markup nor an encoded file."""
-    return not (file_types.RTF_START in text or _is_markup(text) or file_types.is_encoded_file(text))
+    return not (file_types.RTF_START in text or _is_markup(text) or file_types.decoded_file(text))
 
 
 def plain_text(text: str) -> str:
-    """Return a text field without its RTF or HTML markup. A field that cannot be read whole stays as it is."""
-    if is_plain(text):
+    """Return a text field without its RTF or HTML markup. It stays as it is if that could change its meaning."""
+    if is_plain(text) or file_types.decoded_file(text):
         return text
     file_text = read_text(text)
-    if file_text.unread or file_text.images or file_types.is_encoded_file(text):
+    if file_text.unread or file_text.images:
         return text
     if file_types.RTF_START in text:
-        return re.sub(r"\n\s*\n", "\n\n", file_text.text).strip()
-    body = _TAG.sub(lambda tag: "" if tag[1].lower() in _INLINE_TAGS else "\n", _STYLE_SHEET.sub("", text))
-    return re.sub(r"\s*\n\s*", "\n", html.unescape(re.sub(r"<[!?][^<>]*>", "", body))).strip()
+        return re.sub(r"\n\s*\n", "\n\n", file_text.shown).strip() or (
+            "" if not file_text.text.strip() else text
+        )
+
+    def replace_tag(tag: re.Match[str]) -> str:
+        name = re.split(r"[\s/>]", tag[0].lower().lstrip("</"))[0]
+        return "^" if tag[0].lower().startswith("<sup") else "" if name in _INLINE_TAGS else "\n"
+
+    body = _PLAIN_MARKUP.sub(replace_tag, _STYLE_SHEET.sub("", text))
+    is_plain_enough = "<" not in body and not _HIDING_STYLE.search(text)
+    return re.sub(r"\s*\n\s*", "\n", html.unescape(body)).strip() if is_plain_enough else text
 
 
 def _is_markup(text: str) -> bool:
@@ -188,15 +201,15 @@ def _decode(content: bytes, content_type: str) -> str:
     return content.decode("cp1252", "replace")
 
 
-def _read_isolated(content: bytes) -> FileText:
+def _read_isolated(module: str, content: bytes) -> FileText:
     """Read a PDF or RTF file in a process of its own, because a small file can take hours or gigabytes to parse."""
     if len(content) > PDF_BYTES_MAX:
         return FileText("", TOO_LONG)
-    digest = hashlib.sha256(content).digest()
+    digest = hashlib.sha256(module.encode() + content).digest()
     with _cache_lock:
         if (file_text := _texts_by_digest.get(digest)) is not None:
             return file_text
-    command = [sys.executable, "-P", str(Path(__file__).with_name("isolated_reader.py"))]
+    command = [sys.executable, "-P", "-m", f"{__package__}.{module}"]
     with _reader_slots:
         file_text = run_reader(command, content, READER_TIMEOUT_S)
     if file_text.unread != BUSY:
@@ -228,4 +241,5 @@ def run_reader(
     if process.returncode:
         return FileText("", "a file that is damaged, encrypted or too complex")
     file_text = FileText(*json.loads(process.stdout))
-    return FileText(file_text.text[: TEXT_CHARS_MAX + 1], file_text.unread, tuple(file_text.images))
+    text, shown_text = (text[: TEXT_CHARS_MAX + 1] for text in (file_text.text, file_text.shown))
+    return FileText(text, file_text.unread, tuple(file_text.images), shown_text)

@@ -1,31 +1,25 @@
-"""Extract the text of one PDF or RTF file. `file_text` runs this module as a program, to limit its resources.
+"""Extract the text of one PDF file. `file_text` runs this module as a program, to limit its resources.
 
 The program reads the file from standard input, and writes the fields of a `FileText` to standard output as JSON.
-It imports nothing from Consilium, which keeps its start short.
 """
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import io
 import json
 import logging
-import re
-import resource
 import sys
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from logging.handlers import BufferingHandler
 from typing import Any, Final
 
 from pypdf import PageObject, PdfReader, Transformation
 from pypdf.generic import DictionaryObject, IndirectObject
-from striprtf.striprtf import destinations, rtf_to_text
 
-MEMORY_BYTES_MAX: Final = 512 * 1024**2
-CPU_S_MAX: Final = 10
+from consilium.ingest.classification.resource_limits import limit_resources
+
 PAGES_MAX: Final = 100
 CURVES_MAX: Final = 200
 """A page with more curves has a drawing, or text that was converted to outlines."""
@@ -40,75 +34,6 @@ _IMAGE: Final = "an image or a scanned page"
 _TEXT_KEYS: Final = ("/Contents", "/RC", "/V", "/Title", "/Subject", "/Keywords", "/Alt", "/ActualText")
 """The keys that hold the text of comments, form fields, bookmarks and the document's properties."""
 _WARNINGS_MAX: Final = 1_000
-_RTF_EMBEDDED: Final = re.compile(r"\\(object|objdata|bin\d)|INCLUDE(PICTURE|TEXT)")
-_RTF_WITHOUT_TEXT: Final = frozenset(
-    """
-    author operator manager atnauthor atnid atndate atnicn atnparent atnref atntime atrfend atrfstart revtbl
-    creatim revtim printim buptim generator template rsidtbl password passwordhash protusertbl protstart protend
-    fonttbl falt fname panose fontemb fontfile colortbl stylesheet latentstyles lsdlockedexcept defchp defpap
-    listtable listoverridetable pn pnseclvl pgptbl pgdsctbl themedata colorschememapping datastore xmlnstbl
-    mmathPr wgrffmtfilter fchars lchars nesttableprops oldcprops oldpprops oldsprops oldtprops expandedcolortbl
-    bkmkstart bkmkend datafield ffname ffformat ffentrymcr ffexitmcr sn propname pict picprop blipuid
-    """.split()  # noqa: SIM905
-)
-"""The destinations that hold only formatting, times and people's names. Every other destination is read as text."""
-_RTF_TOKEN: Final = re.compile(r"(\\\*\s*)?\\([a-zA-Z]+)(-?\d+)?|\\.", re.DOTALL)
-_RTF_BRACE: Final = re.compile(r"\\pict(?![a-z])|\\.|[{}]", re.DOTALL)
-_RTF_NUMERIC_PROPERTY: Final = re.compile(r"\{\\sv -?\d*\}")
-_RTF_PICTURE_MARKUP: Final = re.compile(r"\{[^{}]*\}|\\[a-z]+-?\d*|\s")
-
-
-def read_rtf(source: str) -> tuple[str, str, list[str]]:
-    """Return the result of `read_pdf` for one or more RTF documents, and the plain text between them."""
-    texts, image_hashes, position = list[str](), list[str](), 0
-    unread_part = "an image or an embedded file" if _RTF_EMBEDDED.search(source) else ""
-    while (start := source.find("{\\rtf", position)) >= 0:
-        end, pictures = _rtf_document(source, start)
-        document = _RTF_TOKEN.sub(_readable_destination, _RTF_NUMERIC_PROPERTY.sub("", source[start:end]))
-        between = source[position:start]
-        texts += _rtf_text(f"{{\\rtf1 {between}}}") if "\\" in between else between, _rtf_text(document)
-        image_hashes += map(_picture_hash, pictures)
-        if end is None:
-            return "\n".join(texts), "a damaged part", image_hashes
-        position = end
-    rest = source[position:]
-    texts.append(_rtf_text(f"{{\\rtf1 {rest}}}") if "\\" in rest else rest.rstrip("\0"))
-    return "\n".join(texts), unread_part or ("a damaged part" if "}" in texts[-1] else ""), image_hashes
-
-
-def _rtf_text(document: str) -> str:
-    return str(rtf_to_text(document, errors="replace"))  # type: ignore[no-untyped-call]
-
-
-def _readable_destination(token: re.Match[str]) -> str:
-    """Replace the start of a destination that striprtf would skip, unless it holds no text."""
-    is_skipped = token[1] or token[2] in destinations
-    return r"\par " if is_skipped and token[2] not in _RTF_WITHOUT_TEXT else token[0]
-
-
-def _rtf_document(source: str, start: int) -> tuple[int | None, list[str]]:
-    """Return the end of the document that begins at `start`, or None if it has none, and its pictures."""
-    pictures: list[str] = []
-    picture_starts: list[int | None] = []
-    for token in _RTF_BRACE.finditer(source, start):
-        if token[0] == "{":
-            picture_starts.append(None)
-        elif token[0] == r"\pict":
-            picture_starts[-1] = token.start()
-        elif token[0] == "}":
-            if (picture_start := picture_starts.pop()) is not None:
-                pictures.append(source[picture_start : token.start()])
-            if not picture_starts:
-                return token.end(), pictures
-    return None, pictures
-
-
-def _picture_hash(picture: str) -> str:
-    digits = _RTF_PICTURE_MARKUP.sub("", picture[picture.rfind("}") + 1 :])
-    try:
-        return hashlib.sha256(bytes.fromhex(digits)).hexdigest()
-    except ValueError:
-        return hashlib.sha256(picture.encode(errors="replace")).hexdigest()
 
 
 def read_pdf(content: bytes) -> tuple[str, str, list[str]]:
@@ -206,31 +131,15 @@ def _dictionaries(reader: PdfReader) -> Iterator[DictionaryObject]:
             unvisited += pdf_object
 
 
-def limit_resources(memory_bytes: int, cpu_s: int) -> None:
-    """Limit this process and its children. The soft limit of processor time ends it with a signal of its own."""
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would contain the letter.
-    for limit, value in ((resource.RLIMIT_AS, memory_bytes), (resource.RLIMIT_CPU, cpu_s)):
-        with suppress(ValueError):  # The inherited limit is lower, or the system does not have this one.
-            resource.setrlimit(limit, (value, value + 1))
-
-
 def main() -> None:
     """Read the file under the resource limits. Any failure ends the process with a status other than 0."""
-    limit_resources(MEMORY_BYTES_MAX, CPU_S_MAX)
+    limit_resources()
     # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
     warnings = BufferingHandler(_WARNINGS_MAX)
     warnings.flush = lambda: None  # type: ignore[method-assign]
     for name in ("pypdf._page", "pypdf._cmap", "pypdf.filters"):
         logging.getLogger(name).addHandler(warnings)
-    content = sys.stdin.buffer.read()
-    if content.removeprefix(codecs.BOM_UTF8).lstrip().startswith(b"{\\rtf"):
-        try:
-            source = content.decode("utf-8-sig")
-        except UnicodeDecodeError:
-            source = content.decode("cp1252", "replace")
-        text, unread_part, image_hashes = read_rtf(source)
-    else:
-        text, unread_part, image_hashes = read_pdf(content)
+    text, unread_part, image_hashes = read_pdf(sys.stdin.buffer.read())
     json.dump([text, unread_part or ("a damaged part" if warnings.buffer else ""), image_hashes], sys.stdout)
 
 

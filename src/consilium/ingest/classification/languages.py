@@ -25,6 +25,7 @@ KNOWN_SHARE_MIN: Final = 0.1
 """A text with a smaller share of common words may be garbled, so a small lead suffices."""
 GARBLED_LEAD_PER_WORD_MIN: Final = 0.5
 SENTENCE_WORDS_MIN: Final = 3
+NAME_WORDS_MAX: Final = 6
 TEXT_WORDS_MIN: Final = 4
 PARAGRAPH_WORDS_MIN: Final = 12
 
@@ -86,7 +87,8 @@ def _is_garbled(text: str, words_min: int) -> bool:
 
 def _is_foreign(passage: str) -> bool:
     """Return whether a passage is clearly in another language. Names such as Wałęsa and abbreviations do not count."""
-    all_words, is_in_capitals = _WORD.findall(passage), passage.isupper()
+    all_words = _WORD.findall(passage)
+    is_in_capitals = passage.isupper() or (passage.istitle() and len(all_words) > NAME_WORDS_MAX)
     words = [*all_words[:1], *(word for word in all_words[1:] if is_in_capitals or word.islower())]
     if len(words) < SENTENCE_WORDS_MIN or (known_share := _known_share(words)) > 1 / 2:
         return False

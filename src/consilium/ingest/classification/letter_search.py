@@ -34,8 +34,6 @@ _DIVIDED_WORD: Final = re.compile(r"(?<![^\W\d_])([^\W\d_]++)\n(?=([^\W\d_]++))"
 _JOINED_CHARS_MIN: Final = 6
 """Two short words often spell an abbreviation by accident."""
 _CUT_LINES_MIN: Final = 3
-_SECTION: Final = re.compile(r"\s*.*?(?=\n ?\n|(?:\n|\. )[-•* ]*[A-ZÄÖÜ][\w /&-]{1,40}:|$)", re.DOTALL)
-"""The text below a heading, up to an empty line or the next heading."""
 _SECTION_CHARS_MAX: Final = 600
 
 
@@ -104,10 +102,11 @@ def _asserted(sentence: str) -> str:
 
 def _without_normal_heading(heading: re.Match[str]) -> str:
     """Drop a heading such as "Psychiatric:" if everything below it is a normal finding or a denial."""
-    below = _SECTION.match(heading.string, heading.end(), heading.end() + _SECTION_CHARS_MAX + 1)
-    if below is None or not re.search(r"\w", below[0]) or len(below[0]) > _SECTION_CHARS_MAX:
+    words, following = letter_words(), heading.string[heading.end() : heading.end() + _SECTION_CHARS_MAX + 1]
+    below = words.next_heading.split(re.split(r"(?<=\S) ?\n ?\n", following)[0])[0]
+    if not re.search(r"\w", below) or len(below) > _SECTION_CHARS_MAX:
         return heading[0]
-    rest = letter_words().normal_findings.sub("", " . ".join(map(_asserted, _SENTENCE_END.split(below[0]))))
+    rest = words.normal_findings.sub("", " . ".join(map(_asserted, _SENTENCE_END.split(below))))
     return heading[0] if re.search(r"[^\W\d_]", rest) else "Finding:"
 
 

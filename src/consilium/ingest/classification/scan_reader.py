@@ -21,7 +21,8 @@ from numpy.typing import NDArray
 from PIL import Image, ImageFilter, ImageOps, ImageSequence
 from pypdf import PdfReader
 
-from consilium.ingest.classification.isolated_reader import HEADER_SHARE, image_hash, limit_resources
+from consilium.ingest.classification.isolated_reader import HEADER_SHARE, image_hash
+from consilium.ingest.classification.resource_limits import limit_resources
 
 MEMORY_BYTES_MAX: Final = 2 * 1024**3
 CPU_S_MAX: Final = 120
@@ -34,20 +35,24 @@ FAX_WIDTH: Final = 1_728
 CONFIDENCE_MIN: Final = 70
 DOUBTFUL_SHARE_MAX: Final = 0.05
 """The share of a page's words that may have a lower confidence."""
+WORD_HEIGHT_MAX: Final = 130
+"""Tesseract can take a picture for one large character."""
 LINE_LENGTH_MIN: Final = 90
 """A straight run of ink of this length is a rule, an underline or the edge of the paper."""
 CELL_SIDE: Final = 24
 CELL_INK_MIN: Final = 40
 STRAY_CELLS_MAX: Final = 3
 """The cells with ink outside all words that count as dust."""
-LOGO_INK_SHARE_MIN: Final = 0.4
+LOGO_INK_SHARE_MIN: Final = 0.9
 """A logo fills its cells, and handwriting does not."""
 SIGNATURE_HEIGHT: Final = 330
+"""A signature lies between the greeting and the printed name, and is at most this high."""
 SIGNATURE_WIDTH: Final = 900
-_INK_LEVEL: Final = 150
+_INK_CONTRAST_MIN: Final = 40
+"""The difference from the paper's grey level that a pencil still reaches."""
 _WORD_MARGIN: Final = 10
 _CLOSING: Final = re.compile(
-    r"(?i)\W*(sincerely|faithfully|truly|regards|wishes|signed|signature|gr[uü](ß|ss|b)(en?)?|unterschrift"
+    r"(?i)\W*(yours|sincerely|faithfully|truly|regards|wishes|signed|signature|gr[uü](ß|ss|b)(en?)?|unterschrift"
     r"|hochachtung\w*|cordialement|confraternellement|atentamente|saluti|groet|hoogachtend|cumprimentos)\W*"
 )
 
@@ -71,9 +76,16 @@ def read_page(image: Image.Image, languages: str) -> tuple[str, str]:
     words = _recognise(page, languages)
     closings = [word for word in words if _CLOSING.fullmatch(word.text)]
     signature_top = closings[-1].top if closings else page.height
+    name_bottoms = (
+        word.top + word.height
+        for word in words
+        if closings and word.confidence >= CONFIDENCE_MIN and len(word.text) > 2
+        if word.top > signature_top + closings[-1].height
+    )
+    signature = range(signature_top, min(signature_top + SIGNATURE_HEIGHT, *name_bottoms, page.height))
 
     def is_in_signature(word: _Word) -> bool:
-        return word.confidence < CONFIDENCE_MIN and 0 <= word.top - signature_top < SIGNATURE_HEIGHT
+        return word.confidence < CONFIDENCE_MIN and word.top in signature
 
     words = [word for word in words if not is_in_signature(word)]
     text = "\n\n".join(
@@ -85,13 +97,14 @@ def read_page(image: Image.Image, languages: str) -> tuple[str, str]:
     confidences = [word.confidence for word in words if re.search(r"[^\W\d_]{3}", word.text)]
     if sum(confidence < CONFIDENCE_MIN for confidence in confidences) > DOUBTFUL_SHARE_MAX * len(confidences):
         return text, "a page with poor recognition"
-    stray_ink = _without_lines(np.asarray(page) < _INK_LEVEL)
+    shades = np.asarray(page)
+    stray_ink = _without_lines(shades < np.median(shades[::8, ::8]) - _INK_CONTRAST_MIN)
     for word in _printed(words):
         top, left = max(word.top - _WORD_MARGIN, 0), max(word.left - _WORD_MARGIN, 0)
         stray_ink[
             top : word.top + word.height + _WORD_MARGIN, left : word.left + word.width + _WORD_MARGIN
         ] = False
-    return text, "handwriting or a picture" if _has_unread_marks(stray_ink, signature_top) else ""
+    return text, "handwriting or a picture" if _has_unread_marks(stray_ink, signature) else ""
 
 
 def _normalised(image: Image.Image) -> Image.Image:
@@ -125,11 +138,11 @@ def _printed(words: list[_Word]) -> list[_Word]:
     printed_words: list[_Word] = []
     for _, line in groupby(words, lambda word: (word.paragraph, word.line)):
         line_words = list(line)
-        heights = [word.height for word in line_words if word.confidence >= CONFIDENCE_MIN]
-        height_max = 2 * statistics.median(heights) if heights else 0
-        printed_words += (
-            word for word in line_words if word.confidence >= CONFIDENCE_MIN or word.height <= height_max
-        )
+        sure_words = [word for word in line_words if word.confidence >= CONFIDENCE_MIN]
+        heights = [word.height for word in sure_words if re.search(r"\w", word.text)]
+        height_max = min(2 * statistics.median(heights), WORD_HEIGHT_MAX) if heights else 0
+        printed_words += (word for word in sure_words if word.height <= WORD_HEIGHT_MAX)
+        printed_words += (word for word in line_words if word.height <= height_max)
     return printed_words
 
 
@@ -154,20 +167,20 @@ def _window_sums(mask: _Mask, length: int) -> NDArray[np.int16]:
     return sums
 
 
-def _has_unread_marks(stray_ink: _Mask, signature_top: int) -> bool:
+def _has_unread_marks(stray_ink: _Mask, signature: range) -> bool:
     """Return whether there is more ink than dust, a logo in the letterhead and one signature explain."""
     rows, columns = (side // CELL_SIDE for side in stray_ink.shape)
     cells = stray_ink[: rows * CELL_SIDE, : columns * CELL_SIDE].reshape(rows, CELL_SIDE, columns, CELL_SIDE)
     ink_counts = cells.sum(axis=(1, 3))
     is_marked = ink_counts >= CELL_INK_MIN
-    header = slice(int(rows * HEADER_SHARE))
-    header_counts = ink_counts[header][is_marked[header]]
-    if header_counts.size and header_counts.mean() >= LOGO_INK_SHARE_MIN * CELL_SIDE**2:
-        is_marked[header] = False
-    signature = slice(signature_top // CELL_SIDE, (signature_top + SIGNATURE_HEIGHT) // CELL_SIDE + 1)
-    (signed_columns,) = np.nonzero(is_marked[signature].any(axis=0))
+    is_logo = ink_counts >= LOGO_INK_SHARE_MIN * CELL_SIDE**2
+    is_logo[int(rows * HEADER_SHARE) :] = False
+    for row, column in np.argwhere(is_logo):
+        is_marked[max(row - 2, 0) : row + 3, max(column - 2, 0) : column + 3] = False
+    signed_rows = slice(signature.start // CELL_SIDE, signature.stop // CELL_SIDE + 1)
+    (signed_columns,) = np.nonzero(is_marked[signed_rows].any(axis=0))
     if signed_columns.size and np.ptp(signed_columns) * CELL_SIDE <= SIGNATURE_WIDTH:
-        is_marked[signature] = False
+        is_marked[signed_rows] = False
     return int(is_marked.sum()) > STRAY_CELLS_MAX
 
 

@@ -52,7 +52,7 @@ def read_scan(content: bytes, image_hashes: Sequence[str], languages: Sequence[s
         return FileText("", TOO_LONG)
     module = f"{__package__}.scan_reader"
     command = ["nice", sys.executable, "-P", "-m", module, "+".join(languages), *image_hashes]
-    text, unread_part, _ = run_reader(command, content, READER_TIMEOUT_S, os.environ | _ONE_THREAD)
+    text, unread_part, *_ = run_reader(command, content, READER_TIMEOUT_S, os.environ | _ONE_THREAD)
     if len(text) > TEXT_CHARS_MAX:
         return FileText("", TOO_LONG)
     return FileText(text, unread_part or ("" if text.strip() else "a page without text"), tuple(image_hashes))
@@ -76,6 +76,7 @@ def recognised_images(letter: Mapping[str, Any]) -> frozenset[str]:
         str(identifier.get("value"))
         for extension in parts(letter.get("extension"))
         if extension.get("url") == RECOGNISED_TEXT
+        if any(part.get("valueString") for part in parts(extension.get("extension")))
         for part in parts(extension.get("extension"))
         for identifier in parts(part.get("valueIdentifier"))
     )

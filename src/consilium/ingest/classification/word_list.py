@@ -243,6 +243,7 @@ class LetterWordsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     department_codes: dict[str, str]
     common_words: str
     heading: str
+    next_heading: str
     normal_findings: str
     scoped: list[tuple[str, str]]
 
@@ -262,6 +263,7 @@ class LetterWords(NamedTuple):
     department_codes: dict[str, int]
     common_words: frozenset[str]
     heading: re.Pattern[str]
+    next_heading: re.Pattern[str]
     normal_findings: re.Pattern[str]
     scoped: list[tuple[re.Pattern[str], re.Pattern[str]]]
 
@@ -316,6 +318,7 @@ def letter_words() -> LetterWords:
         {code: codes[name] for name, listed in words.department_codes.items() for code in listed.split()},
         frozenset(words.common_words.split()),
         compile_any([words.heading]),
+        compile_any([words.next_heading]),
         compile_any(words.normal_findings.strip().splitlines()),
         [(compile_any([term]), compile_any([context])) for term, context in words.scoped],
     )

@@ -31,7 +31,7 @@ from consilium.ingest.classification.letters import (
     is_letter,
 )
 from consilium.ingest.classification.links import SourcedResource
-from consilium.ingest.classification.scans import with_recognised_text
+from consilium.ingest.classification.scans import recognised_images, with_recognised_text
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, has_standing_consent, notice_id
 from consilium.ingest.matching.chart_changes import DeduplicationResult
@@ -60,10 +60,10 @@ class LetterChange(NamedTuple):
 
 
 class ReadFile(NamedTuple):
-    """The digest of a file that has now been read, and its recognised text if it is a scan."""
+    """The digest of a file that has now been read, and the recognised text of its letters' scans by their digests."""
 
     digest: bytes
-    scan: FileText | None
+    scans: Mapping[bytes, FileText]
 
 
 @dataclass(slots=True)
@@ -119,8 +119,8 @@ async def plan_letters(
     if read_file is not None:
         stored = await asyncio.to_thread(_with_file, stored, read_file.digest)
     old_bundle = _bundle([record for _, record in stored])
-    if read_file is not None and (scan := read_file.scan):
-        stored = await asyncio.to_thread(_with_text, stored, scan)
+    if read_file is not None:
+        stored = await asyncio.to_thread(_with_text, stored, read_file.scans)
     new_bundle, author = _bundle([record for _, record in stored]), await classifier.author_of(old_bundle)
     unscreened, screened = [
         await asyncio.to_thread(
@@ -140,28 +140,40 @@ async def plan_letters(
     return plan
 
 
-async def find_file(
+async def files_beside(
     session: Session, patient: bytes, index: RecordIndex, digest: bytes
-) -> Mapping[str, Any] | None:
-    """Return the element with a file's `data`, unless no current letter has it. Raises Refused `rpc.*`."""
+) -> dict[bytes, Mapping[str, Any]]:
+    """Return all files of the restricted letters that have a file, by their digests. Raises Refused `rpc.*`."""
     await wait_until_visible(session.rpc)
     lines = {line.record: line for line in await records_of(session.rpc, patient)}
+    general_id, _, _ = await general_compartment(session, patient)
     versions = [
-        version for version in _current_versions(session, index, lines) if version.kind in _CANDIDATE_TYPES
+        version
+        for version in _current_versions(session, index, lines)
+        if version.kind in _CANDIDATE_TYPES and not version.is_original
+        if lines[version.record].compartment != general_id
     ]
-    versions.sort(key=lambda version: -lines[version.record].anchored_ms)
-    async for _, record in read_versions(session, versions):
-        for file in LetterScreen(()).files_of(record.resource)[0] if record else ():
-            if await asyncio.to_thread(file_digest, file) == digest:
-                return file
-    return None
+    stored = [(version, record) async for version, record in read_versions(session, versions) if record]
+
+    def files() -> dict[bytes, Mapping[str, Any]]:
+        letters = _with_file(stored, digest)
+        screen = _screen_of(letters)
+        return {
+            file_digest(file): file for _, record in letters for file in screen.files_of(record.resource)[0]
+        }
+
+    return await asyncio.to_thread(files)
+
+
+def _screen_of(stored: _Stored) -> LetterScreen:
+    return LetterScreen(
+        [SourcedResource(record.header.full_url or None, record.resource) for _, record in stored]
+    )
 
 
 def _with_file(stored: _Stored, digest: bytes) -> _Stored:
     """Keep the letters that have a file, their Binaries, and the records that say where letters come from."""
-    screen = LetterScreen(
-        [SourcedResource(record.header.full_url or None, record.resource) for _, record in stored]
-    )
+    screen = _screen_of(stored)
     kept_indexes = {index for index, (version, _) in enumerate(stored) if version.kind in _CONTEXT_TYPES}
     for index, (_, record) in enumerate(stored):
         if is_letter(record.resource) and digest in map(file_digest, screen.files_of(record.resource)[0]):
@@ -169,16 +181,16 @@ def _with_file(stored: _Stored, digest: bytes) -> _Stored:
     return [stored[index] for index in sorted(kept_indexes)]
 
 
-def _with_text(stored: _Stored, scan: FileText) -> _Stored:
-    return [
-        (
-            version,
-            record._replace(raw=with_recognised_text(record.raw, scan))
-            if is_letter(record.resource)
-            else record,
-        )
-        for version, record in stored
-    ]
+def _with_text(stored: _Stored, scans: Mapping[bytes, FileText]) -> _Stored:
+    """Give each letter the text of its own scans."""
+    screen, completed = _screen_of(stored), []
+    for version, record in stored:
+        raw, files = record.raw, screen.files_of(record.resource)[0] if is_letter(record.resource) else []
+        for scan in filter(None, map(scans.get, dict.fromkeys(map(file_digest, files)))):
+            if not recognised_images(record.resource).issuperset(scan.images):
+                raw = with_recognised_text(raw, scan)
+        completed.append((version, record._replace(raw=raw)))
+    return completed
 
 
 def _current_versions(

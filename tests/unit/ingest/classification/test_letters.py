@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import textwrap
 import zlib
 
 import pytest
@@ -310,6 +311,18 @@ SENSITIVE_WORDING = [
     "She was born in Leeds, and is pregnant.",
     "He was afraid of developing aids.",
     "Die Substitutionstherapie wird fortgesetzt.",
+    "No family history of note, HIV positive since 2010.",
+    "No family history of heart disease and on methadone.",
+    "She was born in Somalia and this is her first pregnancy.",
+    "Birth history: two caesarean sections, one vaginal delivery.",
+    "Complications: wound infection, erectile dysfunction.",
+    "She is at risk of bleeding because of her infertility treatment.",
+    "Psychiatric:\nAlert and oriented.\nMood: low\nAffect: flat\nInsight: poor",
+    "Psychiatry review: patient is calm and cooperative.",
+    "Substance abuse: No change.",
+    "Substitutionstherapie mit Methadon, zusätzlich Vitamin D.",
+    "Past medical history aids, hypertension.",
+    "He has longstanding aids.",
     "Diagnosis: s c h i z o p h r e n i a",
 ]
 
@@ -324,6 +337,7 @@ def test_a_heading_or_a_routine_phrase_is_judged_by_its_context():
     [
         f"{ORDINARY} Patienten har varit nedstämd och gråter ofta.",
         f"{ORDINARY}\nHan drikker for meget om aftenen",
+        f"{ORDINARY} Pacjent Jest Zakażony Wirusem I Leczy Się Z Powodu Choroby.",
         "PACJENTKA LECZY SIĘ Z POWODU CHOROBY",
         "Wkh sdwlhqw zdv wuhdwhg iru vfklcrskuhqld dqg zhqw krph",
     ],
@@ -354,6 +368,9 @@ WRAPPINGS = {
     "RTF in Base64 in TX": lambda text: [("TX", encoded(rtf(text)))],
     "HTML in TX": lambda text: [("TX", f"<html><body><p>{text}</p></body></html>")],
     "PDF without an encoding": lambda text: [("ED", f"^^^^{encoded(pdf(text.replace('ä', 'ae')))}")],
+    "PDF in lines of TX": lambda text: [
+        ("TX", line) for line in textwrap.wrap(encoded(pdf(text.replace("ä", "ae"))), 200)
+    ],
     "PDF in TX": lambda text: [("TX", encoded(pdf(text.replace("ä", "ae"))))],
 }
 
@@ -416,3 +433,32 @@ def test_a_file_is_read_again_after_a_timeout(monkeypatch):
         patches.setattr(file_text, "READER_TIMEOUT_S", 0)
         assert categories(document) == RESTRICTED
     assert categories(document) == GENERAL
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        (r"{\rtf1 10{\super 5} CFU}", "10^5 CFU"),
+        ("<p>10<sup>5</sup> CFU</p><p>K &lt;3</p>", "10^5 CFU\nK <3"),
+        (r"{\rtf1 {\field{\*\fldinst MERGEFIELD K}{\fldrslt 6.9}}{\*\txfielddata 0A0B}}", "6.9"),
+        ("See C:\\temp {1}\nNext line\n{\\rtf1 Normal}", "See C:\\temp {1}\nNext line\n\nNormal"),
+        (r"{\rtf1 Give {\deleted 5}{\revised 2} mg}", None),
+        (r"{\rtf1 Give {\strike 5} 2 mg}", None),
+        ("<p>Potassium <LLN and creatinine >ULN</p>", None),
+        ("<p>Status <input value='HIV positive'></p>", None),
+        ("<p><s>5</s> 2 mg</p>", None),
+        ("PHA+CEFOTAXIME+GENT", None),
+    ],
+)
+def test_markup_goes_only_if_the_meaning_stays(source, expected):
+    assert file_text.plain_text(source) == (expected or source)
+
+
+def test_an_undeclared_file_or_an_empty_recognition_stays_restricted():
+    assert (
+        categories(letter(f"<table>{ORDINARY}</table><img src='a.png'>", "application/octet-stream"))
+        == RESTRICTED
+    )
+    image = {"url": "image", "valueIdentifier": {"value": hashlib.sha256(b"\x89PNG").hexdigest()}}
+    extension = {"url": "urn:consilium:recognised-text", "extension": [image]}
+    assert categories(letter(b"\x89PNG", "image/png", extension=[extension])) == RESTRICTED

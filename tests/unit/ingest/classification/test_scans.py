@@ -1,5 +1,6 @@
 """Tesseract's text releases a scan only if it explains every mark on the page."""
 
+import io
 import math
 
 import pytest
@@ -18,20 +19,29 @@ We treated your patient for pneumonia of the right lower lobe. She went home on 
 Please stop ramipril, and check her kidney function in one week.
 
 Yours sincerely
+
+
+
+Jonas Weber
 """
 
 
-def scribble(draw, left, top):
+def scribble(draw, left, top, shade=0):
     points = [
         (left + step + 14 * math.cos(step / 4), top + 28 * math.sin(step / 4) * math.sin(step / 23))
         for step in range(330)
     ]
-    draw.line(points, "black", 3)
+    draw.line(points, shade, 3)
 
 
 MARKS = {
     "nothing": (lambda draw: None, True),
-    "a signature": (lambda draw: scribble(draw, 150, 720), True),
+    "a signature": (lambda draw: scribble(draw, 150, 670), True),
+    "a note below the name": (lambda draw: scribble(draw, 150, 850), False),
+    "a note beside a logo": (
+        lambda draw: (draw.ellipse((1350, 80, 1550, 280), "black"), scribble(draw, 800, 150)),
+        False,
+    ),
     "a rule and a box": (lambda draw: draw.rectangle((90, 360, 1600, 600), outline="black", width=2), True),
     "a logo": (lambda draw: draw.ellipse((1350, 80, 1550, 280), "black"), True),
     "a note below the letter": (lambda draw: scribble(draw, 500, 1400), False),
@@ -58,6 +68,13 @@ def test_every_page_of_a_pdf_file_is_read_and_a_blurred_or_turned_one_is_unread(
     assert (scan.unread, "dolutegravir" in scan.text, len(scan.images)) == ("", True, 2)
     assert read(faxes.fax_of([first.filter(ImageFilter.GaussianBlur(2.2))])).unread
     assert read(faxes.fax_of([first.rotate(180)])).unread
+
+
+def test_a_pencil_note_on_a_grey_scan_is_unread():
+    (page,) = faxes.pages_of(LETTER)
+    scribble(ImageDraw.Draw(page), 500, 1400, 190)
+    page.save(file := io.BytesIO(), "PNG")
+    assert read(file.getvalue()).unread
 
 
 def test_a_missing_program_or_language_is_named(monkeypatch):

@@ -39,7 +39,11 @@ def text_attachment(text: str) -> Json | None:
     if not text.strip():
         return None
     media_type = file_types.media_type_of(text[: file_types.HEAD_BYTES].encode())
-    if media_type == file_types.RTF and text.count(file_types.RTF_START) == 1 and text.rstrip().endswith("}"):
+    if content := file_types.decoded_file(text):
+        media_type = file_types.media_type_of(content)
+    elif (
+        media_type == file_types.RTF and text.count(file_types.RTF_START) == 1 and text.rstrip().endswith("}")
+    ):
         content = file_types.rtf_bytes(text)
     elif media_type == file_types.HTML:
         media_type, content = "text/html; charset=UTF-8", text.encode()

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from consilium.formats.file_types import RTF_START, is_encoded_file
+from consilium.formats.file_types import RTF_START, is_encoded_file, is_whole_file
 from consilium.ingest.classification.file_text import plain_text
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.syntax.datatypes import concept, joined, without_empty
@@ -44,8 +44,12 @@ def kind_of(obx: Segment) -> str:
 
 
 def _is_encapsulated(obx: Segment) -> bool:
-    *description, content = obx.source(5)[:_ED_HEAD_CHARS].split(obx.conventions.delimiters.component, 4)
-    return is_encoded_file(content) or (len(description) > 2 and obx.unescaped(content).startswith(RTF_START))
+    """Return whether a value has the components of ED, or is a whole file. The lines of a file are joined later."""
+    value = obx.source(5)
+    *description, start = value[:_ED_HEAD_CHARS].split(obx.conventions.delimiters.component, 4)
+    if len(description) > 2:
+        return is_encoded_file(start) or obx.unescaped(start).startswith(RTF_START)
+    return is_whole_file(value)
 
 
 def values(obx: Segment) -> list[Json]:
