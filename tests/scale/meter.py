@@ -181,7 +181,7 @@ class Meter:
             connection.set_trace_callback(partial(count_whole_table, address, options))
             return connection
 
-        def query_for_caller(database, work, *args, **options):
+        async def query_for_caller(database, work, *args, **options):
             """Count a batched lookup for its own caller, and not for the operation that began the batch."""
             name = _current_operation()
 
@@ -189,10 +189,12 @@ class Meter:
                 with _operation(name):
                     return work(*args, **options)
 
-            return query_grouped(database, named_work)
+            with _operation(""):  # What a batch does besides its lookups belongs to no single caller.
+                return await query_grouped(database, named_work)
 
         query_grouped = Database.query_grouped
         yield Database, "query_grouped", query_for_caller
+        yield Database, "query_shared", query_for_caller
         yield kv._MemoryReader, "get", counted_get
         yield kv._MemoryReader, "iterate", counted_iterate
         yield RpcClient, "events", counted_events

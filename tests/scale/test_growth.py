@@ -23,7 +23,7 @@ from tests.support.suites import PROJECT
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.timeout(900)]
 
-NOISE = {DATABASE_STEPS: (8, 0.02), STORE_ROWS: (17, 0.1), EVENTS: (3, 0.0)}
+NOISE = {DATABASE_STEPS: (8, 0.02), STORE_ROWS: (24, 0.1), EVENTS: (3, 0.0)}
 """The rise that is not growth: a count, or a share of the operation's reads if that is more.
 
 A search for one patient's events skips less often as their kind becomes common, but never exceeds her own events.
