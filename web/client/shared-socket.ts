@@ -7,7 +7,7 @@ interface Call {
 }
 
 /** Each of these methods may be sent twice, and its answer is usually small. */
-const METHODS = new Set(["events.list", "institutions.ask", "letters.fetch", "node.genesis", "node.status", "patients.call", "patients.data", "receipt.get"]);
+const METHODS = new Set(["events.list", "institutions.ask", "letters.fetch", "node.genesis", "node.status", "patients.data", "receipt.get"]);
 /** A node's default limit is 64 (`rpc.connection_in_flight_max`). */
 const WAITING_MAX = 48;
 /** A phone that changes its network is not told that a connection has ended, so a silent socket is closed. */
