@@ -1,0 +1,26 @@
+"""Every damaged file gives a result or a catalogued refusal, within the readers' limits."""
+
+import secrets
+
+import pytest
+
+from tests.fuzzing import files
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning:pydicom")
+
+SOAK_CPU_S = 20 * 60
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", files.READERS)
+def test_the_samples_and_a_few_mutations_are_read(name):
+    for sample in files.samples(name):
+        files.READERS[name][0](sample)
+    assert [files.finding(name, str(seed)) for seed in range(8)] == [""] * 8
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(0)
+@pytest.mark.parametrize("name", files.READERS)
+def test_fresh_mutations_are_read_or_refused(name):
+    assert files.fuzz(name, secrets.token_hex(4), SOAK_CPU_S)[1] == []
