@@ -16,6 +16,7 @@ export function scanned(read) {
   return (event) => {
     if (event.timeStamp - lastMs > PAUSE_MS) typed = "";
     lastMs = event.timeStamp;
+    if (typed && event.key === "/") event.stopPropagation(); // This key is part of the code, and must not open the search for a patient.
     if (event.key?.length === 1) typed += event.key;
     if (event.key !== "Enter") return;
     const text = typed;
