@@ -145,6 +145,21 @@ async def test_a_system_cannot_end_an_order_without_its_author_knowing(practice,
     assert ({item.clinician for item in items}, practice.followers()) == ({LEE}, [("order", LEE)])
 
 
+async def test_identical_orders_without_an_id_all_await_their_results(practice):
+    record_ids = [bytes([number]) * 16 for number in (101, 102, 103)]
+    payload = Payload(json.dumps(ORDER).encode(), None, (GENERAL,))
+    versions = [
+        care_events.Version(
+            RecordFingerprint(record_id, b"same content", b"", b"", 0, b"", "ServiceRequest"), [], payload
+        )
+        for record_id in record_ids
+    ]
+    practice.journal.note_care(ADA, versions, LEE, NOW_MS)
+    followers = practice.do(following.followers_of, [ADA], NOW_MS)
+    references = {reference for follower in followers for reference in follower.references}
+    assert references == {f"ServiceRequest/{record_id.hex()}" for record_id in record_ids}
+
+
 async def test_a_sensitive_order_asks_for_access_once(practice):
     await practice.write(ORDER, LEE, RESTRICTED)
     await practice.write(ORDER | {"priority": "stat"}, LEE, RESTRICTED)

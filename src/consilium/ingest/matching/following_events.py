@@ -251,7 +251,15 @@ def _start(
         performers=tuple(recipients_of(record.resource)),
     )
     if earlier is not None:
-        follower = replace(follower, answers=earlier.answers, outputs=earlier.outputs, due_ms=earlier.due_ms)
+        # Identical orders without an id have the same name, so they share a follower, which needs the results of each.
+        other_references = [name for name in earlier.references if name not in follower.references]
+        follower = replace(
+            follower,
+            references=(*follower.references, *other_references[:RECORDS_MAX]),
+            answers=earlier.answers,
+            outputs=earlier.outputs,
+            due_ms=earlier.due_ms,
+        )
     following.start(transaction, follower)
     return follower
 
