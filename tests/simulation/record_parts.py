@@ -235,6 +235,19 @@ async def an_old_clients_erasure_of_an_error_takes_its_parts(region):
     assert ("SCAN" in text, "481.75" in text, '"value":7.25' in text) == (False, False, True)
 
 
+async def an_old_clients_move_by_another_hospital_destroys_no_file(region):
+    world, jun = region.world, await region.patient("Jun")
+    letter_id, file_id = await region.scanned_letter(jun)
+    await sdk.writing.invite(world.session(jun), world.identity("South"))
+    copy = resource("DocumentReference")
+    await sdk.records.import_records(world.institution("South").session, world.identity(jun), [copy])
+    await world.settle()
+    erasure_id = await region.erase_like_an_old_client(jun, letter_id, "recorded-in-error")
+    assert (await region.status(erasure_id))[1] == {file_id}
+    status = await world.institution("North").command("erasure", "status", erasure_id.hex())
+    assert (status["complete"], len(status.get("suspected", ()))) == (False, 1), status
+
+
 async def the_status_names_what_an_earlier_release_may_have_left(region):
     kim, north = await region.patient("Kim"), region.world.institution("North")
     await region.send_results(kim, 481.75, 7.25)
@@ -410,6 +423,7 @@ SCENARIOS = (
     a_contest_keeps_the_rest,
     the_erasure_of_an_account_names_the_contact_details_that_stay,
     an_old_clients_erasure_of_an_error_takes_its_parts,
+    an_old_clients_move_by_another_hospital_destroys_no_file,
     the_status_names_what_an_earlier_release_may_have_left,
     an_erasure_warns_of_a_summary_and_of_an_allergy_that_may_return,
     a_moved_result_takes_its_message_out_of_the_wrong_chart,

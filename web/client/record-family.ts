@@ -86,13 +86,14 @@ export class Family {
     for (const name of links.results) use("results", chart.targets(recordId, name));
     for (const url of links.attachments) use("files", chart.files(recordId, url));
     for (const contentId of links.contentIds) use("content", chart.byAuthorOf(recordId, [contentId]));
-    for (const url of links.mentions) use(null, chart.files(recordId, url));
+    for (const url of links.mentions) use(null, chart.files(recordId, url, "Specimen"));
     const original: Part = { kind: "originals", recordIds: [...chart.versions([recordId])], isOwn: true };
     const uploadedIds = chart.uploadedWith(recordId);
     // The patient uploaded the card and its doses together.
     if (this.#namedIds.has(recordId)) for (const id of uploadedIds) append(this.#parts, recordId, { kind: "results", recordIds: [id], isOwn: true });
     for (const convertedId of chart.byAuthorOf(recordId, [...uploadedIds, ...links.converted.flatMap((name) => chart.targets(recordId, name))])) {
-      append(this.#parts, convertedId, original);
+      // A specimen can be in several messages, so only a choice of the specimen itself takes them all.
+      if (chart.typeOf(convertedId) !== "Specimen" || this.#namedIds.has(convertedId)) append(this.#parts, convertedId, original);
       if (!CONTEXT_TYPES.has(chart.typeOf(convertedId))) append(this.#userIds, recordId, convertedId);
     }
   }

@@ -5,6 +5,7 @@ import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
 
 const ORIGINAL_TITLE = "The original of records that were made from it";
 const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
+const SPECIMEN_URL = /^(.*\/)?Specimen\/[^/]+$/;
 const NARRATIVE_URL = /(?<=(?:src|href)=["'])[^"']+/g;
 const MEMBER_ELEMENTS = new Map([
   ["DiagnosticReport", ["result", "media", "specimen"]], ["Observation", ["hasMember", "specimen"]], ["ServiceRequest", ["specimen"]], ["Specimen", ["parent"]],
@@ -47,7 +48,7 @@ export function linksOf(header: Header, text: string): Links {
   return {
     header: { ...header, resource_type: type },
     attachments: fileUrls(texts(resource, "url")),
-    mentions: isOriginal || ["AuditEvent", "Provenance"].includes(type) ? [] : fileUrls(urls),
+    mentions: isOriginal || ["AuditEvent", "Provenance"].includes(type) ? [] : unversioned(urls).filter((url) => FILE_URL.test(url) || SPECIMEN_URL.test(url)),
     results: unversioned(texts(members, "reference")),
     converted: isOriginal ? unversioned(texts(resource.context, "reference")) : [],
     contentIds: contentIdsIn(text),
@@ -74,7 +75,7 @@ export class ChartLinks {
   typeOf = (recordId: string): string => this.links.get(recordId)?.header.resource_type ?? "";
   unreadIds = (): string[] => [...this.livingIds].filter((id) => !this.links.has(id) && !isPart(id));
   byAuthorOf = (recordId: string, otherIds: Iterable<string>): string[] => [...otherIds].filter((id) => this.lines.get(id)?.author === this.line(recordId).author);
-  files = (recordId: string, url: string): string[] => this.targets(recordId, url).filter((id) => ["Binary", ""].includes(this.typeOf(id)));
+  files = (recordId: string, url: string, otherType = ""): string[] => this.targets(recordId, url).filter((id) => ["Binary", "", otherType].includes(this.typeOf(id)));
   #baseOf = (recordId: string): string => this.links.get(recordId)!.header.full_url.split("/").slice(0, -2).join("/");
 
   add(recordId: string, links: Links): void {

@@ -42,6 +42,8 @@ from consilium.storage.kv import KeyValue
 from consilium.storage.vault.erasure_work import ErasureWork
 from consilium.storage.vault.pending_attestations import PendingErasures
 
+MOVE_MS_MAX: Final = 24 * 60 * 60 * 1_000
+"""The time within which a move's erasure follows its copy, even if the move was interrupted."""
 IDLE_S: Final = 2.0
 BUSY_PAUSE_S: Final = 0.05
 ERASURES_PER_ROUND_MAX: Final = 50
@@ -236,7 +238,7 @@ class ErasureCompletion:
             if line.erased
             and (line.record in named_ids or erasure.compartment in (line.compartment, *line.also))
         ]
-        is_chosen = self._is_chosen(erasure_id, erasure)
+        is_chosen = self._is_chosen(erasure_id, erasure, chart)
         is_replacement = not is_chosen and (
             follow_ups.has_coverage(erasure_id, "all-parts") or move_erasure_id(erasure_id) in named_ids
         )
@@ -268,11 +270,12 @@ class ErasureCompletion:
         }
         return [(basis, batch) for basis, batches in batches_by_basis.items() for batch in batches if batch]
 
-    def _is_chosen(self, erasure_id: bytes, erasure: Erasure) -> bool:
+    def _is_chosen(self, erasure_id: bytes, erasure: Erasure, chart: ChartLinks) -> bool:
         """Return whether a user has certainly chosen an erasure, so that it takes all parts.
 
         Moves and retractions also erase a record as `recorded-in-error`, and whatever replaces it may need its file.
         An earlier release's id does not say which it is, but only an author retracts, and a move leaves a copy.
+        Another institution's copy has an id of its own, so any record that it has just written may be one.
         """
         if (
             erasure.basis != "recorded-in-error"
@@ -285,6 +288,11 @@ class ErasureCompletion:
             erasure.requested_by == self._wallet.identity
             or follow_ups.has_coverage(erasure_id, "all-parts")
             or any(RECORDS.get(self._chain.state, copy_id) for copy_id in copy_ids)
+            or any(
+                line.author not in (self._wallet.identity, erasure.patient)
+                and 0 <= erasure.requested_ms - line.anchored_ms <= MOVE_MS_MAX
+                for line in chart.lines.values()
+            )
         )
 
     def _living(self, record_ids: Sequence[bytes]) -> list[bytes]:

@@ -15,7 +15,8 @@ from consilium.contracts.erasure.erasure_types import Erasure
 
 def suspected_parts(family: Family, erased_ids: Collection[bytes], erasure: Erasure) -> set[bytes]:
     """Return the known and the possible parts of an author's erased records. The family's chart has only its links."""
-    chart, part_ids = family.chart, set(family.select("erase").taken)
+    chart, selection = family.chart, family.select("erase")
+    part_ids = set(selection.taken).union(*map(chart.with_content, selection.doubtful))
     if all(record_id in chart.links or is_stored_part(record_id) for record_id in erased_ids):
         return part_ids
     living_links = {

@@ -6,8 +6,10 @@ Source: DICOM PS3.5, section 7.
 
 from __future__ import annotations
 
+import re
 import struct
 import zlib
+from collections.abc import Iterator
 from typing import Final
 
 from consilium.formats.dicom.layout import EXPLICIT_BIG_ENDIAN
@@ -19,6 +21,9 @@ _PREAMBLE_BYTES: Final = 132
 _HEADER_BYTES: Final = 8
 _PATIENT_GROUP, _ITEM_GROUP, _ITEM, _UNDEFINED_LENGTH = 0x0010, 0xFFFE, 0xE000, 0xFFFFFFFF
 _NAME, _ID, _BIRTH_DATE, _SEX, _COMMENTS = 0x0010, 0x0020, 0x0030, 0x0040, 0x4000
+_HISTORY_GROUP: Final = 0x0400
+_IDENTIFYING: Final = (_NAME, _ID, _BIRTH_DATE, 0x1000, 0x1001, 0x1005, 0x1040, 0x1060, 0x2154)
+"""Her names, numbers, birth date, address and telephone number."""
 _REPRESENTATIONS: Final = {_NAME: b"PN", _ID: b"LO", _BIRTH_DATE: b"DA", _SEX: b"CS", _COMMENTS: b"LT"}
 _LONG_REPRESENTATIONS: Final = b"OB OD OF OL OV OW SQ SV UC UN UR UT UV".split()
 
@@ -35,20 +40,45 @@ def patient_patches(beginning: bytes, syntax: str, patient_id: str) -> list[Patc
     try:
         start = _find_group(beginning, _PREAMBLE_BYTES, 3, "")
         if syntax != DEFLATED:
-            return [_patch(beginning, start, syntax, patient_id)]
+            return [_patch(beginning, start, syntax, patient_id), *_earlier_values(beginning, start, syntax)]
         inflated = bytearray(
             zlib.decompressobj(-zlib.MAX_WBITS).decompress(beginning[start:], INFLATED_BYTES_MAX)
         )
-        offset, group = _patch(bytes(inflated), 0, syntax, patient_id)
+        patches = [
+            _patch(bytes(inflated), 0, syntax, patient_id),
+            *_earlier_values(bytes(inflated), 0, syntax),
+        ]
     except (struct.error, zlib.error) as error:
         raise ValueError("its attributes cannot be followed") from error
-    inflated[offset : offset + len(group)] = group
+    for offset, replacement in patches:
+        inflated[offset : offset + len(replacement)] = replacement
     deflated = zlib.compress(inflated, zlib.Z_BEST_COMPRESSION, -zlib.MAX_WBITS)
     if len(deflated) > len(beginning) - start:
         if not patient_id:
             raise ValueError("it would grow")
         return patient_patches(beginning, syntax, "")
-    return [(start, deflated.ljust(len(beginning) - start, b"\0")), (len(beginning) + offset, group)]
+    copy_patches = ((len(beginning) + offset, replacement) for offset, replacement in patches)
+    return [(start, deflated.ljust(len(beginning) - start, b"\0")), *copy_patches]
+
+
+def _earlier_values(content: bytes, position: int, syntax: str) -> Iterator[Patch]:
+    """Blank the patient's details that an archive has kept in the Original Attributes Sequence."""
+    try:
+        start = _find_group(content, position, _HISTORY_GROUP, syntax)
+    except struct.error:  # The file, or its beginning, ends before that group.
+        return
+    try:
+        end = _find_group(content, start, _HISTORY_GROUP + 1, syntax)
+    except struct.error:
+        end = len(content)
+    order = ">" if syntax == EXPLICIT_BIG_ENDIAN else "<"
+    tags = b"|".join(
+        re.escape(struct.pack(f"{order}HH", _PATIENT_GROUP, element)) for element in _IDENTIFYING
+    )
+    length = rb"(..)\0\0" if syntax == _IMPLICIT else rb"(?:PN|LO|DA|SH)(..)"
+    for attribute in re.compile(rb"(?:%b)%b" % (tags, length), re.DOTALL).finditer(content, start, end):
+        (size_bytes,) = struct.unpack(f"{order}H", attribute[1])
+        yield attribute.end(), b" " * min(size_bytes, end - attribute.end())
 
 
 def _patch(content: bytes, position: int, syntax: str, patient_id: str) -> Patch:

@@ -11,7 +11,7 @@ as a correction, and requests the erasure of the earlier versions.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import Annotated, Any, Final
@@ -142,6 +142,13 @@ class RecordMoves:
             raise Refused("gateway.denied")
         request_facts.report_change_reason(chart.patient, body.reason.strip())
         if (earlier_result := await self._earlier_result(chart, body)) is not None:
+            # The first request may have failed after its write.
+            family = await family_of(self._institution, chart.patient, list(map(bytes.fromhex, body.records)))
+            await self._withdraw_originals(
+                original_id
+                for original_id in family.originals
+                if family.chart.lines[original_id].later is None and family.chart.links[original_id].converted
+            )
             return earlier_result
         records = _find(chart, related, body.records)
         record_ids = [record.record for record in records]
@@ -169,15 +176,18 @@ class RecordMoves:
         await self._writer.write(replace(requester, client=STAFF_CLIENT), requests, base)
         withdrawn_ids = {request.id for request in requests if request.method == "DELETE"}
         closed_ids = sorted(left_ids & family.originals)
-        for original_id in closed_ids:
-            verdict = await moving.withdraw(self._institution, original_id)
-            if verdict.outcome == "pending":
-                await self._database.run(schedule_erasure, self._database, verdict.erasure, verdict.due_ms)
+        await self._withdraw_originals(closed_ids)
         return MoveResult(
             [record.record.hex() for record in records if record.id in withdrawn_ids]
             + [*map(bytes.hex, closed_ids)],
             sorted(part_id.hex() for part_id in left_ids - family.originals),
         )
+
+    async def _withdraw_originals(self, original_ids: Iterable[bytes]) -> None:
+        for original_id in original_ids:
+            verdict = await moving.withdraw(self._institution, original_id)
+            if verdict.outcome == "pending":
+                await self._database.run(schedule_erasure, self._database, verdict.erasure, verdict.due_ms)
 
     async def _earlier_result(self, chart: OpenChart, body: MoveRequest) -> MoveResult | None:
         """Return the result of the same move, if an earlier request has carried it out."""

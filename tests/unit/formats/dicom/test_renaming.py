@@ -60,3 +60,22 @@ def test_a_file_that_ends_before_its_patient_is_refused():
     original = file_in(uid.ExplicitVRLittleEndian, "Udall")
     with pytest.raises(ValueError, match="cannot be followed"):
         patient_patches(original[: original.index(b"Udall")], uid.ExplicitVRLittleEndian, ACCOUNT)
+
+
+@pytest.mark.parametrize("syntax", SYNTAXES)
+def test_an_archives_earlier_values_lose_the_patient_too(syntax):
+    dataset, earlier, change = (
+        pydicom.dcmread(io.BytesIO(file_in(syntax, "Udall^Nora"))),
+        pydicom.Dataset(),
+        pydicom.Dataset(),
+    )
+    earlier.PatientName, earlier.PatientID, earlier.StudyID = "Lovelace^Ada", "A1815", "7"
+    change.ModifiedAttributesSequence = [earlier]
+    dataset.OriginalAttributesSequence = [change]
+    dataset.save_as(output := io.BytesIO())
+    file = bytearray(output.getvalue())
+    for offset, replacement in patient_patches(output.getvalue(), syntax, ACCOUNT):
+        if offset < len(file):
+            file[offset : offset + len(replacement)] = replacement
+    (kept,) = pydicom.dcmread(io.BytesIO(file)).OriginalAttributesSequence[0].ModifiedAttributesSequence
+    assert (kept.PatientName, kept.PatientID, kept.StudyID) == ("", "", "7")

@@ -151,7 +151,7 @@ class Family:
             *(("results", chart.targets(record_id, name)) for name in links.results),
             *(("files", chart.files(record_id, url)) for url in links.attachments),
             *(("content", chart.by_author_of(record_id, [content_id])) for content_id in links.content_ids),
-            *(("", chart.files(record_id, url)) for url in links.mentions),
+            *(("", chart.files(record_id, url, "Specimen")) for url in links.mentions),
         ):
             part_ids = chart.versions(target_ids)
             for part_id in part_ids:
@@ -170,7 +170,9 @@ class Family:
         )
         original = _Part("originals", frozenset(chart.versions([record_id] if converted_ids else [])))
         for converted_id in converted_ids:
-            self._parts[converted_id].append(original)
+            # A specimen can be in several messages, so only a choice of the specimen itself takes them all.
+            if chart.type_of(converted_id) != "Specimen" or converted_id in self._named_ids:
+                self._parts[converted_id].append(original)
             if chart.type_of(converted_id) not in CONTEXT_TYPES:
                 self._user_ids[record_id].add(converted_id)
 

@@ -168,7 +168,7 @@ async def move(
             "corrections.outdated",
             f"record {version.later.hex()} has replaced this record; move that one instead",
         )
-    left_ids: list[bytes] = []
+    left_ids, withdrawn_ids = list[bytes](), list[bytes]()
     if replacement is None:
         if original.is_erased:
             raise Refused("erasure.erased", record.hex())
@@ -187,9 +187,10 @@ async def move(
         part_ids, left_ids, withdrawn_ids = await _parts_to_move(
             session, original, decrypted_record, wallet, codes if is_relabelled else None, has_wallets
         )
-        for withdrawn_id in withdrawn_ids:
-            if (await withdraw(session, withdrawn_id, wallet)).outcome not in ("pending", "carried-out"):
-                left_ids.append(withdrawn_id)
+        for part_id in () if is_relabelled else part_ids:  # A refusal must come before the first change.
+            part = await _load_original(session, part_id)
+            part_codes = await _classes(session, part.record, source_class_map)
+            await _target_compartments(session, target_patient, part_codes, target_class_map)
         for part_id in part_ids:
             part_classes = codes if is_relabelled else None
             await move(
@@ -237,6 +238,9 @@ async def move(
             # Certified state lags by one block, so an earlier call may have just anchored the record.
             if refusal.code != "records.id_taken":
                 raise
+    for withdrawn_id in withdrawn_ids:
+        if (await withdraw(session, withdrawn_id, wallet)).outcome not in ("pending", "carried-out"):
+            left_ids.append(withdrawn_id)
     erasure_verdict = await _erase(session, original, wallet)
     return Moved(
         record, new_id, target_patient, erasure_verdict, await read_by(session, record), tuple(left_ids)

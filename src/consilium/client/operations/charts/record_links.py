@@ -21,6 +21,7 @@ from consilium.client.documents.listings import objects_in, parse_object
 from consilium.client.operations.network.history import RecordLine
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
+_MENTIONED_URL: Final = re.compile(rf"{_FILE_URL.pattern}|(.*/)?Specimen/[^/]+")
 _NARRATIVE_URL: Final = re.compile(r"""(?:src|href)=["']([^"']+)""")
 _MEMBER_ELEMENTS: Final = {
     "DiagnosticReport": ("result", "media", "specimen"),
@@ -36,7 +37,7 @@ class Links(NamedTuple):
 
     Attributes:
         attachments: The URLs of its attached files.
-        mentions: The URLs of the files that it only shows or refers to.
+        mentions: The URLs of the files and specimens that it only shows or refers to.
         results: The references to a report's results, a panel's members and their specimens.
         converted: The references to the records that were converted from an original.
     """
@@ -65,7 +66,7 @@ def links_of(header: HeaderFields, payload: bytes) -> Links:
     return Links(
         header,
         set(filter(_FILE_URL.fullmatch, _unversioned(_texts(resource, "url")))),
-        () if only_logs else set(filter(_FILE_URL.fullmatch, _unversioned(urls))),
+        () if only_logs else set(filter(_MENTIONED_URL.fullmatch, _unversioned(urls))),
         _unversioned(_texts(members, "reference")),
         _unversioned(_texts(resource.get("context"), "reference")) if is_original else (),
         content_ids_in(payload),
@@ -159,9 +160,10 @@ class ChartLinks:
         }
         return {target for target in target_ids if self.lines[target].bundle == line.bundle} or target_ids
 
-    def files(self, record_id: bytes, url: str) -> set[bytes]:
-        """Return the Binaries that a URL in a record can mean."""
-        return {target for target in self.targets(record_id, url) if self.type_of(target) in ("Binary", "")}
+    def files(self, record_id: bytes, url: str, other_type: str = "") -> set[bytes]:
+        """Return the Binaries, and the records of `other_type`, that a URL in a record can mean."""
+        types = ("Binary", "", other_type)
+        return {target for target in self.targets(record_id, url) if self.type_of(target) in types}
 
     def _base_of(self, record_id: bytes) -> str:
         return "/".join(self.links[record_id].header.full_url.split("/")[:-2])

@@ -17,29 +17,30 @@ from typing import Final
 import msgspec
 
 from consilium.client.operations.records.contents import Content
-from consilium.formats.dicom.attributes import PATIENT_ID, text_of
+from consilium.formats.dicom.attributes import BIRTH_DATE, PATIENT_ID, date_of, text_of
 from consilium.formats.dicom.layout import Batch, BatchIndex, Details
 from consilium.formats.dicom.renaming import DEFLATED, Patch, patient_patches
 from consilium.ledger.errors import Refused
 
 BEGINNING_BYTES_MAX: Final = 4 * 1024 * 1024
 """A file's patient must be within this many bytes of its start."""
-_PATIENT_GROUP: Final = "0010"
+_PATIENT_TAGS: Final = ("0010", "04000561")
+"""The patient's group, and the attributes that an archive has replaced."""
 
 
 class ImageRenamer:
     """Rewrites content records for `patient`.
 
-    `open_copy` describes a new copy of a record. `is_own_number` says whether a Patient ID is already hers.
+    `open_copy` describes a new copy of a record. `is_hers` says whether a Patient ID and a birth date are already hers.
     """
 
     def __init__(
         self,
         patient: bytes,
         open_copy: Callable[[bytes], Awaitable[Content]],
-        is_own_number: Callable[[str], Awaitable[bool]] | None = None,
+        is_hers: Callable[[str, str], Awaitable[bool]] | None = None,
     ) -> None:
-        self._patient_id, self._open_copy, self._is_own_number = patient.hex(), open_copy, is_own_number
+        self._patient_id, self._open_copy, self._is_hers = patient.hex(), open_copy, is_hers
         self._last_record = b"", b""
         self.has_wrong_patient = False
         """Whether a file still has another patient's details, because no earlier copy has removed them."""
@@ -98,9 +99,11 @@ class ImageRenamer:
 
         misnamed_files = []
         for instance in index.instances:  # All details come before the first file.
-            number, unnamed = await asyncio.to_thread(_without_patient, await read(*instance.details))
+            number, birth_date, unnamed = await asyncio.to_thread(
+                _without_patient, await read(*instance.details)
+            )
             is_hers = number == self._patient_id or (
-                self._is_own_number and await self._is_own_number(number)
+                self._is_hers and await self._is_hers(number, birth_date)
             )
             if not is_hers:
                 write(instance.details[0], unnamed)
@@ -127,12 +130,12 @@ async def _plaintext(copy: Content) -> bytes:
     return b"".join(copy.pieces if copy.source is None else [piece async for piece in copy.source])
 
 
-def _without_patient(raw_details: bytes) -> tuple[str, bytes]:
-    """Return an instance's Patient ID, and details of the same size without its patient, if it has one."""
+def _without_patient(raw_details: bytes) -> tuple[str, str, bytes]:
+    """Return an instance's Patient ID and birth date, and details of the same size without them, if it has any."""
     details = msgspec.json.decode(raw_details, type=Details)
-    number = text_of(details.attributes, PATIENT_ID)
-    patient_tags = [tag for tag in details.attributes if tag.startswith(_PATIENT_GROUP)]
+    number, birth_date = text_of(details.attributes, PATIENT_ID), date_of(details.attributes, BIRTH_DATE)
+    patient_tags = [tag for tag in details.attributes if tag.startswith(_PATIENT_TAGS)]
     for tag in patient_tags:
         del details.attributes[tag]
         details.bulk.pop(tag, None)
-    return number, msgspec.json.encode(details).ljust(len(raw_details)) if patient_tags else b""
+    return number, birth_date, msgspec.json.encode(details).ljust(len(raw_details)) if patient_tags else b""
