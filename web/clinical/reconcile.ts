@@ -36,6 +36,10 @@ const NO_INFORMATION_NAME = new RegExp(`^(${[
   "(allerg(y|ies)|medications?|problems?)( administ[a-z]+)? (excluded/)?not (available|documented|recorded)",
   "no (known )?((functional|cognitive) )?impairments?|no known (hospital )?discharge (diagnos[ei]s|medications)",
 ].join("|")})\\.?$`);
+/** Systems put these words into any empty field, also beside a real code. */
+const EMPTY_FIELD = /^(none|keine( angaben?)?|not on file|(patient )?not asked|no (data|information)( available)?)\.?$/;
+const DENYING_NAME = /^(no|not|none|keine?|unknown|unbekannt)\b/;
+const NULL_SYSTEM = /NullFlavor|data-absent-reason|absent-unknown/;
 /** If the name of a coded absence has one of these words, the record also asserts something. */
 const EXCEPTION = /\b(except|but|apart from|other than|außer|ausser)\b/;
 /** These warnings stay on a line if any of its merged records has them. */
@@ -46,16 +50,22 @@ export const hasCode = ({ standing }: Described, ...wanted: string[]): boolean =
 export const newestFirst = (a: Described, b: Described): number => b.entry.sortMs - a.entry.sortMs || b.entry.record.recordedMs - a.entry.record.recordedMs;
 
 const standardCodes = ({ title }: Described) => codes(codings(title.concepts).filter(({ system }) => system === SNOMED || system === IPS_ABSENT));
+/** Returns whether a record's code, dose or criticality states something, whatever its text says. */
+const hasSubstance = ({ title, resource }: Described): boolean =>
+  select(resource, "criticality")[0] === "high" || ["dosageInstruction.doseAndRate", "dosage.doseAndRate"].some((path) => select(resource, path).length)
+  || (EMPTY_FIELD.test(fold(title.text))
+    && codings(title.concepts).some(({ system, code, display }) => code && !NULL_SYSTEM.test(text(system)) && !DENYING_NAME.test(fold(text(display)))));
 export const saysNothing = (item: Described): boolean =>
   standardCodes(item).some((code) => NO_INFORMATION.test(code))
   // A reaction to a substance about which there is no information still happened.
-  || (NO_INFORMATION_NAME.test(fold(item.title.text)) && !select(item.resource, "reaction.manifestation").length);
+  || (NO_INFORMATION_NAME.test(fold(item.title.text)) && !select(item.resource, "reaction.manifestation").length && !hasSubstance(item));
 
 /** Returns what a statement such as "No known allergy" covers, or "" for any other record. */
 export function absenceScope(item: Described): string {
   const name = fold(recordedName(item.title.concepts[0]));
   if (EXCEPTION.test(name) || select(item.resource, "reaction.substance").length) return "";
-  return standardCodes(item).map((code) => lookup(ABSENCES, code)).find(Boolean) ?? ABSENCE_NAMES.find(([pattern]) => pattern.test(name))?.[1] ?? "";
+  return standardCodes(item).map((code) => lookup(ABSENCES, code)).find(Boolean)
+    ?? ABSENCE_NAMES.find(([pattern]) => pattern.test(name) && !hasSubstance(item))?.[1] ?? "";
 }
 
 /** Sets that can be joined (union-find). */

@@ -366,7 +366,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     ),
     "local_times": ("read", "written"),
     "members": (
-        *("Corrected", "corrections_follower"),
+        *("Corrected", "corrections_follower", "newest_corrections"),
         *("STORES", "Item", "Kind", "Notice", "Origin", "Part", "add_to_inbox"),
         *("finish", "has_write_basis", "origins_of", "read_own", "received", "send"),
     ),

@@ -36,6 +36,7 @@ SUPPORTING_MODULES = (
         "conditional_consents",
         "erasure_plan",
         "family",
+        "moved_images",
         "plans",
         "record_links",
         "stays",

@@ -3,7 +3,7 @@
 import { html, nothing } from "lit";
 import { type Activity, activitiesOf, hasRunOut, isTracked, type Status } from "../../clinical/care-plans.ts";
 import { object, objects, text } from "../../clinical/elements.ts";
-import { isAccountLink } from "../chart/context.ts";
+import { isAccountLink } from "../records/account-links.ts";
 import { loadNames, sourceName } from "../chart/source-names.ts";
 import { isoDay } from "../parts/columns.ts";
 import { recordedDay } from "../parts/language.js";

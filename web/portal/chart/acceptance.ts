@@ -21,20 +21,28 @@ const isAcceptable = (candidate: PortalRecord): boolean => !candidate.confirmed 
 export const deliveriesOf = ({ records }: ClinicianSource): PortalRecord[][] =>
   [...Map.groupBy(records.filter(isAcceptable), ({ source, recordedMs }) => `${source} ${recordedMs}`).values()];
 
+/** An acceptance counts only in the account of its records, which may be merged or linked with the open one. */
+async function accountOf({ session }: ClinicianSource, recordId: string): Promise<string> {
+  const { compartment } = await session.state("record", recordId);
+  return (await session.state("compartment", compartment)).patient;
+}
+
 export function acceptance(page: ChartPage): ChartExtension {
   /** A retry sends the same bytes, which the endpoint records only once. */
   const sentResources = new WeakMap<PanelValues, object>();
   let described: (ChartContext & { records: unknown }) | undefined;
 
   async function accept(values: PanelValues): Promise<void> {
+    const recordIds = values.records.split(",");
     const resource = sentResources.get(values) ?? {
-      resourceType: "Basic", extension: values.records.split(",").map((valueString) => ({ url: "urn:consilium:acceptance", valueString })), identifier: newIdentifier(),
-      code: { text: "Accepted records" }, subject: { reference: `Patient/${page.patient}` }, author: authorOf(page.shift), created: new Date().toISOString().slice(0, 10),
+      resourceType: "Basic", extension: recordIds.map((valueString) => ({ url: "urn:consilium:acceptance", valueString })), identifier: newIdentifier(),
+      code: { text: "Accepted records" }, subject: { reference: `Patient/${await accountOf(page.source, recordIds[0])}` }, author: authorOf(page.shift), created: new Date().toISOString().slice(0, 10),
     };
     sentResources.set(values, resource);
     const isAnchored = await record(page.shift.fhir, resource, page.source.purpose);
     await page.source.refresh();
-    page.closePanel(ACCEPTANCE_PANEL, t(isAnchored ? "accept.done" : "entry.later"));
+    const hasUnconfirmed = page.source.records.some(({ recordId, confirmed }) => !confirmed && recordIds.includes(recordId));
+    page.closePanel(ACCEPTANCE_PANEL, t(!isAnchored ? "entry.later" : hasUnconfirmed ? "accept.partly" : "accept.done"));
   }
 
   /** Shows the records as they were when the panel opened, so that a later arrival is never accepted unseen. */

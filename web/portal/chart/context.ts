@@ -9,7 +9,6 @@ import en from "./texts/en.ts";
 
 addTexts({ en, de });
 
-const LINK_PREFIX_BYTES = 100;
 
 export interface PortalRecord extends SourceRecord {
   /** The page of the application that supplied the record, and what the application says about its state. */
@@ -56,10 +55,6 @@ export const isNew = ({ lastVisitMs, openRecordIds }: ChartContext, entry?: Port
 /** Returns whether providers have made or ended a link with a record. The page *Sharing* shows those links instead. */
 const isProviderLink = ({ isFhir, original }: SourceRecord): boolean =>
   !isFhir && /^\{"format":"consilium-(provider|ended)-link"/.test(new TextDecoder().decode(original?.subarray(0, LINK_PREFIX_BYTES)));
-
-/** A linked account's records are not in this chart (client/linking/document.py). */
-export const isAccountLink = ({ isFhir, original }: SourceRecord): boolean =>
-  !isFhir && /consilium-(account|provider)-link/.test(new TextDecoder().decode(original?.subarray(0, LINK_PREFIX_BYTES)));
 
 /** Describes records for the reader of a source. */
 export function contextOf(source: ChartSource, records: readonly PortalRecord[], hidesSensitive: boolean): ChartContext {

@@ -4,7 +4,8 @@
 import { html, nothing } from "lit";
 import { isTracked } from "../../clinical/care-plans.ts";
 import type { Listed } from "../areas.js";
-import { contextOf, isAccountLink, isSensitive, type PortalChart, type PortalItem } from "../chart/context.ts";
+import { contextOf, isSensitive, type PortalChart, type PortalItem } from "../chart/context.ts";
+import { isAccountLink } from "../records/account-links.ts";
 import { WalletChartPage } from "../chart/wallet-chart-page.ts";
 import { canOpen } from "../family/restrictions.ts";
 import { icon } from "../parts/icons.ts";

@@ -109,16 +109,18 @@ export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const missingKeys = await keyTasks(context);
   let notices: Notice[] = [];
   const memberTasks: Task[] = [];
-  const list = (): TaskList => ({ tasks: [...missingKeys, ...noticeTasks(context, notices), ...memberTasks, ...recordTasks(context, notices)] });
+  let isIncomplete = false;
+  const list = (): TaskList => ({ isIncomplete, tasks: [...missingKeys, ...noticeTasks(context, notices), ...memberTasks, ...recordTasks(context, notices)] });
   notices = await watchNotices(context.session, context.patient, context.signal, (newNotices) => {
     notices = newNotices;
     context.update(list());
   });
-  // A member that is slow to answer must not delay an urgent notice. Each task's own page explains a failure.
+  // A member that is slow to answer must not delay an urgent notice.
   for (const load of [referralTasks, mergeTasks, expiryTasks]) {
-    void afterUrgentContent().then(() => load(context)).catch(() => []).then((tasks) => {
-      memberTasks.push(...tasks);
-      return tasks.length && context.update(list());
+    void afterUrgentContent().then(() => load(context)).catch(() => null).then((tasks) => {
+      memberTasks.push(...tasks ?? []);
+      isIncomplete ||= !tasks;
+      return tasks?.length !== 0 && context.update(list());
     });
   }
   return list();

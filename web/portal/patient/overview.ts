@@ -13,6 +13,7 @@ import { listed, locale, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { SourceController } from "../records/controller.ts";
 import { afterUrgentContent } from "../records/load-order.ts";
+import { isAccountLink } from "../records/account-links.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import { cardList } from "./cards.ts";
 import { groupOf } from "./navigation.ts";
@@ -173,8 +174,11 @@ class Overview extends Part {
     const datePart = (options: Intl.DateTimeFormatOptions) => next?.day.toLocaleDateString(locale(), { ...options, timeZone: next.timeZone });
     const date = () => html`<span class="date-tile">${datePart({ month: "short" })} <b>${datePart({ day: "numeric" })}</b></span>`;
     const note = list?.isIncomplete && !isLoading ? "home.appointment.failed" : next ? "" : isLoading || list?.appointment ? "shell.loading" : "home.appointment.none";
+    const source = readsChart(this) && note !== "shell.loading" ? walletSource(this) : null;
+    const caveat = source?.records.some(isAccountLink) ? "home.appointment.linked" : ["partial", "withheld"].includes(source?.availability("encounters") ?? "") ? "home.appointment.withheld" : "";
     return html`<section data-section="appointment"><h2>${t("home.appointment")}</h2>${cardList(next ? [next] : [], date)}
-      ${note ? html`<p class="soft ${note === "shell.loading" ? "busy" : ""}">${t(note)}</p>` : nothing}</section>`;
+      ${note ? html`<p class="soft ${note === "shell.loading" ? "busy" : ""}">${t(note)}</p>` : nothing}
+      ${caveat ? html`<p class="soft">${t(caveat)}</p>` : nothing}</section>`;
   }
 
   #shortcuts(): unknown {

@@ -52,6 +52,12 @@ _NO_INFORMATION_NAME: Final = re.compile(
     r"|no (known )?((functional|cognitive) )?impairments?|no known (hospital )?discharge (diagnos[ei]s|medications)"
 )
 """Matches placeholders, and denials that are too narrow to contradict a list, such as "No cognitive impairment"."""
+_EMPTY_FIELD: Final = re.compile(
+    r"none|keine( angaben?)?|not on file|(patient )?not asked|no (data|information)( available)?"
+)
+"""Matches the words that systems put into any empty field, also beside a real code."""
+_DENYING_NAME: Final = re.compile(r"(no|not|none|keine?|unknown|unbekannt)\b")
+_NULL_SYSTEM: Final = re.compile(r"NullFlavor|data-absent-reason|absent-unknown")
 _EXCEPTION: Final = re.compile(r"\b(except|but|apart from|other than|außer|ausser)\b")
 """Matches words such as "except". A statement of absence that contains one also asserts that something is present."""
 _NOT_IN_EFFECT: Final = (
@@ -114,7 +120,26 @@ def has_no_information(record: AnyRecord) -> bool:
     )
     is_placeholder = _NO_INFORMATION_NAME.fullmatch(fold(record.name).removesuffix(".")) is not None
     # A reaction to a substance about which there is no information still happened.
-    return is_coded or (is_placeholder and not select(record.resource, "reaction.manifestation"))
+    return is_coded or (
+        is_placeholder
+        and not select(record.resource, "reaction.manifestation")
+        and not _has_substance(record)
+    )
+
+
+def _has_substance(record: AnyRecord) -> bool:
+    """Return whether a record's code, dose or criticality states something, whatever its text says."""
+    doses = (select(record.resource, f"{name}.doseAndRate") for name in ("dosageInstruction", "dosage"))
+    if record.resource.get("criticality") == "high" or any(doses):
+        return True
+    return _EMPTY_FIELD.fullmatch(fold(record.name).removesuffix(".")) is not None and any(
+        coding.get("code")
+        and not _NULL_SYSTEM.search(str(coding.get("system")))
+        and not _DENYING_NAME.match(fold(str(coding.get("display", ""))))
+        for concept in record.concepts
+        for coding in select(concept, "coding")
+        if isinstance(coding, dict)
+    )
 
 
 def absence_scope(record: AnyRecord) -> str:
@@ -126,7 +151,7 @@ def absence_scope(record: AnyRecord) -> str:
         _ABSENCES[absence_code] for absence_code in _standard_codes(record) if absence_code in _ABSENCES
     )
     text_scopes = (scope for pattern, scope in _ABSENCE_NAMES.items() if re.fullmatch(pattern, name))
-    return next(coded_scopes, "") or next(text_scopes, "")
+    return next(coded_scopes, "") or next((scope for scope in text_scopes if not _has_substance(record)), "")
 
 
 def is_in_effect(record: AnyRecord) -> bool:

@@ -9,6 +9,7 @@ import pytest
 
 from consilium.appkit import plugins
 from consilium.formats.person_matching.traits import read_traits
+from consilium.ingest.matching import unread_files
 from consilium.ingest.matching.duplicates import dismiss
 from consilium.ingest.matching.journal import (
     Confirmation,
@@ -133,6 +134,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     assert plaintext_in(database, personal) == []
     journal.note_dependencies(ACCOUNT, ["ServiceRequest/1"])
     journal.queue_reclassification(ACCOUNT)
+    unread_files.queue(database, [unread_files.UnreadFile(ACCOUNT, FILE)])
     assert rows_about(database, ACCOUNT) == {table.name for table in SCHEMA.tables} - {"intake_bookmarks"}
 
     database.erase(ACCOUNT, plugins.schemas())

@@ -120,7 +120,7 @@ def test_version_4_of_the_store_migrates_and_still_finds_a_patient_record(tmp_pa
         assert journal.summary(ACCOUNT) == (1, ("",), "7.0", None)
         assert journal.patient_records(ACCOUNT) == {fingerprint(1).record}
         with database.read() as transaction:
-            assert transaction.execute(STORES.select().where(STORES.c.name == "intake")).one().version == 8
+            assert transaction.execute(STORES.select().where(STORES.c.name == "intake")).one().version == 9
 
 
 def test_the_first_import_after_the_migration_summarises_the_whole_chart(tmp_path):

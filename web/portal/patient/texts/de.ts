@@ -107,6 +107,8 @@ export default {
   "home.records": "Neue Einträge",
   "home.appointment": "Nächster Termin",
   "home.appointment.none": "Es wurde kein anstehender Termin gefunden.",
+  "home.appointment.linked": "Ein verknüpftes Konto kann weitere Termine haben.",
+  "home.appointment.withheld": "Sie dürfen nur einen Teil der Unterlagen sehen, daher können Termine fehlen.",
   "home.appointment.failed": "Nicht alle Termine konnten geladen werden.",
   "home.medicines.more": { one: "1 Eintrag, der hier nicht genannt wird", other: "{count} Einträge, die hier nicht genannt werden" },
   "home.medicines.loading": "Weitere Medikamente werden vielleicht noch geladen …",

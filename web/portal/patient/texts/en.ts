@@ -107,6 +107,8 @@ export default {
   "home.records": "New records",
   "home.appointment": "Next appointment",
   "home.appointment.none": "No upcoming appointment was found.",
+  "home.appointment.linked": "A linked account may have other appointments.",
+  "home.appointment.withheld": "You may see only some records, so appointments may be missing.",
   "home.appointment.failed": "Not all appointments could be loaded.",
   "home.medicines.more": { one: "1 entry that is not named here", other: "{count} entries that are not named here" },
   "home.medicines.loading": "Other medicines may still be loading…",

@@ -144,7 +144,7 @@ export function visitCard({ session }: PatientContext, { clinic, fromMs, slip, c
 export async function loadTasks(context: TaskContext): Promise<TaskList> {
   const visits = new OwnVisits(context);
   const taskList = (otherwise: "loading" | null): TaskList => {
-    const next = visits.all.find(({ fromMs, status }) => Number.isFinite(fromMs) && fromMs > Date.now() - LATE_MS && ["", "booked", "arrived"].includes(status));
+    const next = visits.all.find(({ fromMs, status }) => Number.isFinite(fromMs) && fromMs > Date.now() - LATE_MS && ["", "booked", "arrived", "pending", "unconfirmed"].includes(status));
     if (!next) return { tasks: [], appointment: otherwise, isIncomplete: visits.isIncomplete };
     const [card, timeZone] = [visitCard(context, next), next.day ? "UTC" : knownZone(next.choice?.time_zone ?? next.timeZone)];
     const title = next.day ? card.title : () => formatInZone(next.fromMs, { weekday: "long", hour: "numeric", minute: "2-digit" }, timeZone);

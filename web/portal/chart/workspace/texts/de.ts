@@ -154,6 +154,7 @@ export default {
   "accept.effect": "{institution} hat diese Einträge am {date} ohne erfasste Behandlung übermittelt. Übernehmen Sie sie nur, wenn sie diese Person betreffen. Die Listen und Warnungen Ihrer Einrichtung behandeln sie dann als bestätigt.",
   "accept.noBasis": "Nur eine behandelnde Einrichtung kann Einträge übernehmen. Melden Sie die Person an, oder bitten Sie um eine Einwilligung.",
   "accept.submit": { one: "Diesen Eintrag übernehmen", other: "Diese {count} Einträge übernehmen" },
+  "accept.partly": "Ihre Übernahme ist gespeichert, aber einige dieser Einträge gelten weiter als nicht bestätigt.",
   "accept.done": "Sie haben die Einträge übernommen.",
   "accept.gone": "Diese Einträge sind nicht mehr in der Akte.",
   "vitals.systolic": "Systolisch",

@@ -154,6 +154,7 @@ export default {
   "accept.effect": "{institution} sent these records on {date} without a recorded treatment. Accept them only if they are about this patient. Your institution’s lists and alerts will then treat them as confirmed.",
   "accept.noBasis": "Only an institution that treats the patient can accept records. Check the patient in, or ask for consent.",
   "accept.submit": { one: "Accept this record", other: "Accept these {count} records" },
+  "accept.partly": "Your acceptance is saved, but some of these records are still shown as not confirmed.",
   "accept.done": "You have accepted the records.",
   "accept.gone": "These records are no longer in the chart.",
   "vitals.systolic": "Systolic",

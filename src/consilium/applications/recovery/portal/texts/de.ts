@@ -22,7 +22,7 @@ export default {
   "exchange.linked.means": "Die Konten sind seit {when} verknüpft.",
   "exchange.doubtful": "Möglicher Treffer",
   "exchange.doubtful.means": "Die Angaben sind verborgen, weil sie zu einer anderen Person gehören können. Die Behandlung kann beginnen.",
-  "exchange.none": "Nichts gefunden",
+  "exchange.none": "Kein eigenes Konto gefunden",
   "exchange.none.means": "Die Antwort kam am {when}.",
   "exchange.not-searched": "Nicht durchsucht",
   "exchange.askingAgain": "Eine neue Suche läuft.",

@@ -22,7 +22,7 @@ export default {
   "exchange.linked.means": "The accounts have been linked since {when}.",
   "exchange.doubtful": "Possible match",
   "exchange.doubtful.means": "The details are hidden, because they may be another person's. The visit can go ahead.",
-  "exchange.none": "Nothing found",
+  "exchange.none": "No separate account found",
   "exchange.none.means": "It answered on {when}.",
   "exchange.not-searched": "Not searched",
   "exchange.askingAgain": "A new search is under way.",
