@@ -2,6 +2,7 @@
 
 import { buildChart, type Chart, type Entry, type ListItem } from "../../clinical/index.ts";
 import { addTexts, locale, t } from "../parts/language.js";
+import { LINK_PREFIX_BYTES } from "../records/account-links.ts";
 import type { ChartSource, SourceRecord } from "../records/source.ts";
 import { loadNames, sourceName } from "./source-names.ts";
 import de from "./texts/de.ts";

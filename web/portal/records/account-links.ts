@@ -2,7 +2,7 @@
 
 import type { SourceRecord } from "./source.ts";
 
-const LINK_PREFIX_BYTES = 100;
+export const LINK_PREFIX_BYTES = 100;
 
 /** A linked account's records are not in this chart (client/linking/document.py). */
 export const isAccountLink = ({ isFhir, original }: SourceRecord): boolean =>
