@@ -371,7 +371,7 @@ async def a_moved_studys_files_are_held_until_corrected_ones_arrive(region):
 
 async def no_copy_of_a_moved_study_names_the_wrong_patient(region):
     world = region.world
-    for mover in ("staff", "sdk", "release 0.5.0"):
+    for mover in ("staff", "sdk", "release 0.5.0", "SDK of 0.5.0"):
         wrong, right = await region.patient(), await region.patient()
         await region.store_study(wrong, OtherPatientNames="Wrongly^Filed")
         (study,) = await region.search("North", wrong, "ImagingStudy")
@@ -381,8 +381,15 @@ async def no_copy_of_a_moved_study_names_the_wrong_patient(region):
             await region.move(study["id"], wrong, right)
         else:
             with patch.object(ImageRenamer, "prepare"):
-                await region.move(study["id"], wrong, right)
-            assert b"Wrongly" in await region.readable(right)
+                if mover == "release 0.5.0":
+                    await region.move(study["id"], wrong, right)
+                else:
+                    await region.put_result(right, "Unrelated")
+                    await sdk.moving.move(
+                        region.north.session, bytes.fromhex(study["id"]), to=world.identity(right)
+                    )
+                await region.come_to_rest()
+                assert b"Wrongly" in await region.readable(right)
             with region.database() as database, database.write() as transaction:
                 tables._add_dependencies(None, transaction)
             await region.restart("North")
@@ -428,6 +435,24 @@ async def the_gateway_notices_what_the_sdk_wrote_without_a_node(region):
         await sdk.fhir.import_bundle(region.north.session, region.world.wallets[patient], bundle)
         await region.wait(8)
         assert b"Reactive" not in await region.readable(patient), is_order_first
+
+
+async def the_import_command_protects_an_earlier_result_without_a_gateway(region):
+    await region.put_result(patient := await region.patient())
+    assert b"Reactive" in await region.readable(patient)
+    order = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
+    person = {"resourceType": "Patient", "id": region.id(patient)}
+    order["subject"] = {"reference": f"Patient/{person['id']}"}
+    entries = [
+        {"fullUrl": f"{inputs.SOURCE_SERVER}/{part['resourceType']}/{part['id']}", "resource": part}
+        for part in (person, order)
+    ]
+    bundle = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+    await region.north.gateway.kill()
+    await inputs.import_file(region.world, region.north, patient, bundle)
+    assert not region.north.has_gateway
+    assert b"Reactive" not in await region.readable(patient)
+    await region.north.start_gateway()
 
 
 async def hiding_a_filed_conversation_restricts_its_copy(region):
@@ -494,6 +519,7 @@ SCENARIOS = (
     a_moved_studys_files_are_held_until_corrected_ones_arrive,
     no_copy_of_a_moved_study_names_the_wrong_patient,
     the_gateway_notices_what_the_sdk_wrote_without_a_node,
+    the_import_command_protects_an_earlier_result_without_a_gateway,
     hiding_a_filed_conversation_restricts_its_copy,
     a_colleague_reads_an_override_only_with_a_consent_for_its_source,
 )

@@ -32,6 +32,7 @@ from consilium.cli.records.import_progress import progress
 from consilium.cli.records.import_results import ImportResults
 from consilium.cli.records.import_review import ImportReview
 from consilium.cli.records.import_workers import Connection, Importer, WorkerSetup, detached, import_in_worker
+from consilium.cli.records.late_categories import protect_dependents
 from consilium.client.operations.records.records import author_of
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -145,6 +146,7 @@ class ImportRun:
         self._failed: dict[int, Refused] = {}
         self._deferred: list[bulk.PatientFiles] = []
         self._unclear_matches: list[Refused] = []
+        self._patients: set[bytes] = set()
         self._is_stopped = False
 
     async def import_files(self, parts: Sequence[Part]) -> None:
@@ -167,6 +169,7 @@ class ImportRun:
             try:
                 with progress(self._report, "importing", "resources", _count_resources(patients)) as advance:
                     await self._import_all(connection, patients, advance)
+                await protect_dependents(self._importer, session.clock_ms, self._patients, self._report.note)
                 if self._failed:
                     raise self._failure(len(planned_files))
                 if self._unclear_matches:
@@ -354,6 +357,7 @@ class ImportRun:
             self._failed[position] = _with_file_name(self._parts[position], refused_by_others(code, message))
         for position, file_result in group_result.imported.items():
             self._results.add(position, replace(file_result, patient_file=self._parts[position].patient_file))
+            self._patients.add(file_result.imported.patient)
         for position, file_result in sorted(group_result.imported.items()):
             file = self._parts[position]
             if self._review is not None and self._review.findings.numbers:

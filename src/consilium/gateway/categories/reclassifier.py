@@ -14,7 +14,7 @@ from typing import Final
 
 from consilium.client.content_ids import content_ids_in, with_copies
 from consilium.client.crypto.envelope import HeaderFields
-from consilium.client.operations.charts.moving import withdraw
+from consilium.client.operations.charts.moving import MARK_SYSTEM, withdraw
 from consilium.client.operations.records.contents import Content, copy_of, own_key
 from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.records import Payload
@@ -118,7 +118,9 @@ class Reclassifier:
         session, database = self._session, self._journal.database
         versions = [await read_own_record(session, line.record) for line in record.lines]
         current, first = versions[0], versions[-1]
-        if current is None or first is None or FIRST_VERSION.encode() not in first.raw:
+        if current is None or first is None:
+            return
+        if FIRST_VERSION.encode() not in first.raw and not await self._has_note_of_move(chart, record):
             return
         living_ids = {line.record for line in chart.lines.values() if line.visible}
         moved_count = len(batches_of(first.resource))  # Later batches were sent for the right patient.
@@ -140,6 +142,15 @@ class Reclassifier:
             for content_id in sorted(content_ids - needed_ids) if renamer.has_wrong_patient else ():
                 if (verdict := await withdraw(session, content_id)).outcome == "pending":
                     await database.run(schedule_erasure, database, verdict.erasure, verdict.due_ms)
+
+    async def _has_note_of_move(self, chart: StoredChart, record: CurrentRecord) -> bool:
+        """Return whether the SDK has brought a record from another chart. It stores a note in the same bundle."""
+        first = record.lines[-1]
+        for line in chart.lines.values() if first.count == 2 else ():
+            if line.bundle == first.bundle and line.record != first.record:
+                note = await read_own_record(self._session, line.record)
+                return note is not None and MARK_SYSTEM.encode() in note.raw
+        return False
 
     async def _write_versions(
         self,

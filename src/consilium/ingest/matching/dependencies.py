@@ -12,7 +12,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction
+from consilium.database import Database, DatabaseTransaction
 from consilium.ingest.matching.tables import DEPENDENCIES, RECLASSIFICATIONS
 
 NAMES_PER_STATEMENT: Final = 500
@@ -47,6 +47,21 @@ def queue(transaction: DatabaseTransaction, account: bytes) -> None:
     if transaction.admits(RECLASSIFICATIONS, patient_ref):
         row = {"patient": patient_ref, "due_ms": 0, "request": secrets.token_bytes(8)}
         transaction.upsert(RECLASSIFICATIONS, row | {"account": transaction.encrypt(patient_ref, account)})
+
+
+def claim_new(database: Database, accounts: Collection[bytes], until_ms: int) -> dict[bytes, bytes]:
+    """Claim those of the charts that are queued and that no gateway has tried, and return their requests."""
+    accounts_by_owner = {database.patient_ref(account): account for account in accounts}
+    is_new = RECLASSIFICATIONS.c.due_ms == 0
+    with database.read() as transaction:
+        rows = transaction.execute(RECLASSIFICATIONS.select().where(is_new)).all()
+    requests = {}
+    for row in (row for row in rows if row.patient in accounts_by_owner):
+        update = RECLASSIFICATIONS.update().where(is_new, RECLASSIFICATIONS.c.patient == row.patient)
+        with database.write() as transaction:
+            if transaction.execute(update.values(due_ms=until_ms)).rowcount:
+                requests[accounts_by_owner[row.patient]] = row.request
+    return requests
 
 
 def finish(transaction: DatabaseTransaction, account: bytes, request: bytes) -> None:
