@@ -36,7 +36,7 @@ const NO_INFORMATION_NAME = new RegExp(`^(${[
   "(allerg(y|ies)|medications?|problems?)( administ[a-z]+)? (excluded/)?not (available|documented|recorded)",
   "no (known )?((functional|cognitive) )?impairments?|no known (hospital )?discharge (diagnos[ei]s|medications)",
 ].join("|")})\\.?$`);
-/** Systems put these words into any empty field, also beside a real code. */
+/** Systems put these words into any empty field, even if the record has a real code. */
 const EMPTY_FIELD = /^(none|keine( angaben?)?|not on file|(patient )?not asked|no (data|information)( available)?)\.?$/;
 const DENYING_NAME = /^(no|not|none|keine?|unknown|unbekannt)\b/;
 const NULL_SYSTEM = /NullFlavor|data-absent-reason|absent-unknown/;

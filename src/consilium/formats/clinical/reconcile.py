@@ -55,7 +55,7 @@ _NO_INFORMATION_NAME: Final = re.compile(
 _EMPTY_FIELD: Final = re.compile(
     r"none|keine( angaben?)?|not on file|(patient )?not asked|no (data|information)( available)?"
 )
-"""Matches the words that systems put into any empty field, also beside a real code."""
+"""Matches the words that systems put into any empty field, even if the record has a real code."""
 _DENYING_NAME: Final = re.compile(r"(no|not|none|keine?|unknown|unbekannt)\b")
 _NULL_SYSTEM: Final = re.compile(r"NullFlavor|data-absent-reason|absent-unknown")
 _EXCEPTION: Final = re.compile(r"\b(except|but|apart from|other than|außer|ausser)\b")
