@@ -51,6 +51,7 @@ TOOLS = [
     "Orthanc",
     "helm",
     "cargo",
+    "tesseract",
     "openssl",
     "ssh-agent",
     "ssh-keygen",

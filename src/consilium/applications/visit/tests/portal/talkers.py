@@ -4,7 +4,9 @@ another address than 127.0.0.1 and ::1, where a browser would find one."""
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from collections.abc import AsyncIterator, Callable
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,7 +14,7 @@ import pytest
 from playwright.async_api import BrowserContext, Page, Route
 
 from consilium.applications.visit.tests.portal.alone import Alone, alone
-from scripts.tooling.distribution.portal_build import ROOT, WEB
+from scripts.tooling.distribution.portal_build import ROOT, WEB, node
 from tests.portal.visitor import PATIENCE_MS, POLL_MS, Visitor, new_context
 
 HERE: Final = Path(__file__).parent
@@ -97,10 +99,24 @@ async def sees(page: Page) -> None:
     )
 
 
+@cache
+def _without_types(path: Path) -> bytes:
+    """Return a TypeScript file as JavaScript, because this page loads the client's modules without a bundler."""
+    program = (
+        "process.stdout.write(require('module').stripTypeScriptTypes(require('fs').readFileSync(0, 'utf8')))"
+    )
+    return subprocess.run(
+        [node(), "-e", program], input=path.read_bytes(), capture_output=True, check=True
+    ).stdout
+
+
 async def _serve(route: Route) -> None:
     folder, _, name = route.request.url.removeprefix(f"{ORIGIN}/").partition("/")
     if not folder:
         await route.fulfill(body=PAGE, content_type="text/html")
+    elif folder in PLACES and name.endswith(".ts"):
+        script = await asyncio.to_thread(_without_types, PLACES[folder] / name)
+        await route.fulfill(body=script, content_type="text/javascript")
     elif folder in PLACES:
         await route.fulfill(path=PLACES[folder] / name, content_type="text/javascript")
     else:
