@@ -103,7 +103,12 @@ async def check_sample(archive, query, path):
     picture = await archive.get(f"{last_frame}/rendered{query}", "image/png")
     assert picture.status == 200, (name, picture.text)
     rendered = np.asarray(Image.open(io.BytesIO(picture.body)))
-    assert rendered.shape[:2] == pixels.shape[:2], name
+    if rendered.shape[:2] != pixels.shape[:2]:
+        row_spacing, column_spacing = map(float, dataset.PixelSpacing)
+        width = pixels.shape[1] * column_spacing / (pixels.shape[0] * row_spacing) * rendered.shape[0]
+        assert row_spacing != column_spacing, name
+        assert abs(rendered.shape[1] - width) <= 1, name
+        return True
     if pixels.ndim == 3 and dataset.BitsStored == 8:
         assert (rendered == pixels).all(), name
     elif pixels.ndim == 2 and dataset.BitsAllocated > 1:

@@ -153,9 +153,9 @@ async def a_moved_result_is_not_doubled_by_its_sender(way):
     assert (await values(way, sent.patient), await values(way, right.patient)) == ([], [118])
 
 
-async def a_program_moves_a_report_with_its_message_or_names_what_stays(way):
+async def a_program_moves_a_message_with_its_report_and_withdraws_a_shared_one(way):
     world = way.world
-    for resource_type, left_count in (("DiagnosticReport", 0), ("Observation", 1)):
+    for resource_type, is_message_moved in (("DiagnosticReport", True), ("Observation", False)):
         sent, right = (
             replace(await first_result(way), results={SODIUM: 118, POTASSIUM: 4}),
             await first_result(way),
@@ -176,9 +176,7 @@ async def a_program_moves_a_report_with_its_message_or_names_what_stays(way):
         has_message = [
             "DocumentReference" in await types_in(patient) for patient in (sent.patient, right.patient)
         ]
-        assert (len(moved.left), has_message) == (left_count, [bool(left_count), not left_count]), (
-            resource_type
-        )
+        assert (moved.left, has_message) == ((), [False, is_message_moved]), resource_type
 
 
 async def a_cancellation_ends_its_order(way):
@@ -491,7 +489,7 @@ RUNS = {
         (a_replay_does_not_double_what_its_sender_has_repeated, WAYS["FhirCreate"]),
         (a_replayed_file_without_times_does_not_undo_a_later_import, WAYS["Command"]),
         (a_replayed_file_without_times_does_not_undo_a_later_import, WAYS["Sdk"]),
-        (a_program_moves_a_report_with_its_message_or_names_what_stays, Hl7),
+        (a_program_moves_a_message_with_its_report_and_withdraws_a_shared_one, Hl7),
         (a_report_in_two_charts_opens_a_notice, Hl7),
         (a_report_in_two_charts_opens_a_notice, WAYS["Cda"]),
         (every_numbered_record_in_two_charts_opens_a_notice, Hl7),
