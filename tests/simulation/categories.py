@@ -21,6 +21,7 @@ from consilium.client.operations.charts import own_records
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.records import general_compartment
+from consilium.contracts.kernel.classes import HIV
 from consilium.database import open_database
 from consilium.gateway.cds import feedback
 from consilium.gateway.cds.messages import Outcome
@@ -96,6 +97,20 @@ class Region(orders.Region):
         body, headers = b"".join(studies.stow_body(files)), {"Content-Type": studies.STOW_TYPE}
         (await self.doctor("North").post("/dicomweb/studies", body, headers)).accepted()
         await self.wait(2)
+
+    def bundle_with(self, patient, resource):
+        person = {"resourceType": "Patient", "id": self.id(patient)}
+        entries = [
+            {"fullUrl": f"{inputs.SOURCE_SERVER}/{part['resourceType']}/{part['id']}", "resource": part}
+            for part in (person, resource | {"subject": {"reference": f"Patient/{person['id']}"}})
+        ]
+        return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+    async def import_by_sdk(self, patient, resource, **options):
+        bundle = self.bundle_with(patient, resource)
+        return await sdk.fhir.import_bundle(
+            self.north.session, self.world.wallets[patient], bundle, **options
+        )
 
     async def relabel(self, path):
         headers = {"Content-Type": "application/merge-patch+json"}
@@ -425,14 +440,11 @@ async def the_gateway_notices_what_the_sdk_wrote_without_a_node(region):
             await region.put_result(patient)
             assert b"Reactive" in await region.readable(patient)
             resource = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
-        person = {"resourceType": "Patient", "id": region.id(patient)}
-        resource = {"id": "written", "subject": {"reference": f"Patient/{region.id(patient)}"}} | resource
-        entries = [
-            {"fullUrl": f"{inputs.SOURCE_SERVER}/{part['resourceType']}/{part['id']}", "resource": part}
-            for part in (person, resource)
-        ]
-        bundle = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
-        await sdk.fhir.import_bundle(region.north.session, region.world.wallets[patient], bundle)
+        with (  # The SDK of 0.5.0 did not look at the chart's categories.
+            patch("consilium.ingest.importer.sensitive_names", return_value={}),
+            patch("consilium.ingest.importer._has_sensitive_records", return_value=False),
+        ):
+            await region.import_by_sdk(patient, {"id": "written"} | resource)
         await region.wait(8)
         assert b"Reactive" not in await region.readable(patient), is_order_first
 
@@ -441,18 +453,37 @@ async def the_import_command_protects_an_earlier_result_without_a_gateway(region
     await region.put_result(patient := await region.patient())
     assert b"Reactive" in await region.readable(patient)
     order = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
-    person = {"resourceType": "Patient", "id": region.id(patient)}
-    order["subject"] = {"reference": f"Patient/{person['id']}"}
-    entries = [
-        {"fullUrl": f"{inputs.SOURCE_SERVER}/{part['resourceType']}/{part['id']}", "resource": part}
-        for part in (person, order)
-    ]
-    bundle = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
     await region.north.gateway.kill()
-    await inputs.import_file(region.world, region.north, patient, bundle)
+    await inputs.import_file(region.world, region.north, patient, region.bundle_with(patient, order))
     assert not region.north.has_gateway
     assert b"Reactive" not in await region.readable(patient)
     await region.north.start_gateway()
+
+
+async def the_sdk_protects_an_earlier_result_and_study_without_a_gateway(region):
+    for node in (None, region.north.config().folder):
+        await region.put_result(patient := await region.patient())
+        await region.store_study(patient, AccessionNumber=f"A{patient}")
+        markers, readable = (b"Reactive", b"DICM", b"ImagingStudy"), await region.readable(patient)
+        assert all(marker in readable for marker in markers)
+        await region.north.gateway.kill()
+        order = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
+        order["identifier"] = [{"value": f"A{patient}"}]
+        imported = await region.import_by_sdk(patient, order, node=node)
+        readable = await region.readable(patient)
+        assert not [marker for marker in markers if marker in readable], node
+        assert region.notices(patient) if node else imported.privacy_findings, node
+        late_result = {
+            "resourceType": "Observation",
+            "id": "late",
+            "status": "final",
+            "code": {"text": "PCR"},
+        }
+        late_result |= {"valueString": "Detected", "basedOn": [{"reference": f"ServiceRequest/{patient}"}]}
+        imported = await region.import_by_sdk(patient, late_result, node=node)
+        assert b"Detected" not in await region.readable(patient), node
+        assert (imported.classes[1], imported.privacy_findings) == ((HIV,), ()), node
+        await region.north.start_gateway()
 
 
 async def hiding_a_filed_conversation_restricts_its_copy(region):
@@ -520,6 +551,7 @@ SCENARIOS = (
     no_copy_of_a_moved_study_names_the_wrong_patient,
     the_gateway_notices_what_the_sdk_wrote_without_a_node,
     the_import_command_protects_an_earlier_result_without_a_gateway,
+    the_sdk_protects_an_earlier_result_and_study_without_a_gateway,
     hiding_a_filed_conversation_restricts_its_copy,
     a_colleague_reads_an_override_only_with_a_consent_for_its_source,
 )

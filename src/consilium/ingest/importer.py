@@ -17,7 +17,6 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 
 from consilium.client.custody import institutions
-from consilium.client.events import wait_until_visible
 from consilium.client.operations.records import records, writing
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import RpcClient
@@ -36,12 +35,13 @@ from consilium.ingest.classification.table import Table, extended_table, network
 from consilium.ingest.consent.choices import is_denial, review_reason
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.matching.fingerprints import RecordFingerprint
-from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines, read_own_record
+from consilium.ingest.matching.reconciliation import chart_fingerprints, own_lines, read_own_record
 from consilium.ingest.matching.registrations import source_of
 from consilium.ingest.payloads import Prepared, prepare, with_record_ids
 from consilium.ingest.readers.hl7v2 import opt_outs
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ingest.reclassification.without_journal import Protection, protect_chart, sensitive_names
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems
 from consilium.ledger.errors import Refused
@@ -64,6 +64,8 @@ class Recorded(Imported):
         corrected: The number of entries that replaced an earlier version.
         unapplied: The HL7 v2 status changes and corrections whose earlier record was not found, which a person must
             check. It also lists each Consent or segment that restricts sharing, because this function only stores it.
+        privacy_findings: What your privacy officer must assess because earlier records have become sensitive, such
+            as another institution's read of them. With `node`, the review queue has these findings instead.
     """
 
     classes: tuple[tuple[int, ...], ...] = ()
@@ -73,6 +75,7 @@ class Recorded(Imported):
     skipped: int = 0
     corrected: int = 0
     unapplied: tuple[str, ...] = ()
+    privacy_findings: tuple[str, ...] = ()
 
 
 async def import_bundle(
@@ -92,7 +95,8 @@ async def import_bundle(
 ) -> Recorded:
     """Import one patient's FHIR data as the session's institution.
 
-    A new patient is enrolled and gets a compartment for each sensitivity category.
+    A new patient is enrolled and gets a compartment for each sensitivity category. If an order makes an earlier
+    result sensitive, that result is protected before the function returns. If that step fails, import the data again.
 
     Args:
         session: The institution's session.
@@ -148,14 +152,24 @@ async def import_bundle(
     async def check_chart(chart_records: Sequence[RecordFingerprint] | None = None) -> None:
         if not (confirm_person or again):
             chart_records = (
-                await _chart_records(session, patient.identity) if chart_records is None else chart_records
+                await chart_fingerprints(session, patient.identity)
+                if chart_records is None
+                else chart_records
             )
             await _require_same_person(session, patient.identity, parsed_bundle, chart_records)
 
     vaults = [client for client in custodians if client.has_token and client is not session.rpc]
+    protection = Protection()
     if node is None:
-        existing_records = [] if again else await _chart_records(session, patient.identity)
+        existing_records = [] if again else await chart_fingerprints(session, patient.identity)
         await check_chart(existing_records)
+        earlier_lines = await own_lines(session, patient.identity)
+        if stored_names := await sensitive_names(session, patient.identity, earlier_lines, class_map, table):
+            prepared = with_record_ids(
+                await asyncio.to_thread(
+                    prepare, parsed_bundle, table, author, stored_names | dict(earlier or {})
+                )
+            )
         job = ChartImport(
             patient.identity,
             parsed_bundle,
@@ -165,6 +179,8 @@ async def import_bundle(
             existing_records=existing_records,
         )
         outcome = await ImportDriver(session, table, vaults=vaults).record(job)
+        if earlier_lines and await _has_sensitive_records(session, patient.identity):
+            protection = await protect_chart(session, patient.identity, class_map, table, earlier or {})
     else:
         from consilium.ingest.shared_chart import (
             ProgramImport,
@@ -188,8 +204,16 @@ async def import_bundle(
     payloads = prepared.payloads
     sensitive_classes = await asyncio.to_thread(_named_classes, parsed_bundle, prepared, table)
     classes_by_record = {payload.record: payload.classes for payload in (*payloads, *changes.payloads)}
+    for payload in payloads:
+        record_id = payload.record or b""
+        while record_id in protection.later_ids:
+            record_id = protection.later_ids[record_id]
+            classes_by_record[payload.record] = protection.categories[record_id]
     full_result = await _with_skipped(
-        session, imported, [payload.record or b"" for payload in payloads], changes.same
+        session,
+        imported,
+        [payload.record or b"" for payload in payloads],
+        {**changes.same, **protection.later_ids},
     )
     return Recorded(
         **{result_field.name: getattr(full_result, result_field.name) for result_field in fields(Imported)},
@@ -208,7 +232,13 @@ async def import_bundle(
                 if content.reason == opt_outs.NOT_APPLIED
             ),
         ),
+        privacy_findings=tuple(protection.findings),
     )
+
+
+async def _has_sensitive_records(session: Session, patient: bytes) -> bool:
+    general_id, _, _ = await records.general_compartment(session, patient)
+    return any(line.compartment != general_id for line in await own_lines(session, patient))
 
 
 def _unapplied_choices(bundle: Bundle) -> list[str]:
@@ -244,14 +274,6 @@ async def _require_same_person(
             f"the chart's patient has another {' and '.join(check.differing)}. If it is the same person, "
             "pass confirm_person=True",
         )
-
-
-async def _chart_records(session: Session, patient: bytes) -> list[RecordFingerprint]:
-    """Return the fingerprints of the institution's records in a chart."""
-    if not (record_lines := await own_lines(session, patient)):
-        return []
-    await wait_until_visible(session.rpc)
-    return [fingerprint for _, fingerprint in await fingerprint_records(session, patient, record_lines, {})]
 
 
 async def _with_skipped(

@@ -24,6 +24,8 @@ from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.payloads import Prepared
 from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ingest.reclassification.versions import content_writer
+from consilium.ingest.reclassification.with_journal import protect_queued, reclassify
 from consilium.ingest.review.files import ProgramFindings
 from consilium.ingest.review.items import IDENTITY_CONFLICT, kind_of
 from consilium.ingest.review.store import ReviewQueue
@@ -117,4 +119,7 @@ async def import_through_node(
                 ) from None
             result = await intake.record(file, job.earlier_classes, again=job.again)
         await asyncio.to_thread(findings.note_imported, job.unconverted)
+        store = content_writer(session, patient, job.class_map)
+        run_pass = partial(reclassify, session, journal, intake, job.table, patient, job.class_map, store)
+        await protect_queued(session, journal, patient, run_pass)
         return result

@@ -65,7 +65,10 @@ async def test_earlier_records_and_the_institutions_table_determine_categories()
         assert first.unserved  # nobody else was given: sensitive records do not open yet
         later = await classes(report, earlier=first.sensitive)
         assert later.classes[1] == first.classes[1]
-        assert (await classes(report)).classes[1] != first.classes[1]
+        assert (await classes(report | {"id": "without-earlier"})).classes[1] == first.classes[1]
+        assert (await classes(report | {"id": "unrelated", "focus": [subject]})).classes[1] == first.classes[
+            0
+        ]
         with pytest.raises(Refused, match=r"bundle\."):
             await classes({**report, "status": 7})
         part = await classes(condition, {**report, "status": 7}, partial=True)

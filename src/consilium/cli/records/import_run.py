@@ -169,7 +169,7 @@ class ImportRun:
             try:
                 with progress(self._report, "importing", "resources", _count_resources(patients)) as advance:
                     await self._import_all(connection, patients, advance)
-                await protect_dependents(self._importer, session.clock_ms, self._patients, self._report.note)
+                await protect_dependents(self._importer, self._patients, self._report.note)
                 if self._failed:
                     raise self._failure(len(planned_files))
                 if self._unclear_matches:

@@ -61,13 +61,9 @@ def category_jobs(session: Session, journal: IntakeJournal, contents: ContentSto
         is_sensitive = any(line.compartment != general_id for line in lines)
         return patient if is_sensitive or await database.query(journal.has_marks, patient) else None
 
-    def finish(patient: bytes, request: bytes) -> None:
-        with database.write() as transaction:
-            dependencies.finish(transaction, patient, request)
-
     async def handle(queued_chart: tuple[bytes, bytes]) -> None:
         await reclassifier.reclassify(queued_chart[0])
-        await database.run(finish, *queued_chart)
+        await database.run(dependencies.finish, database, *queued_chart)
 
     queue = WorkQueue[tuple[bytes, bytes]](
         name="categories.charts",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
@@ -13,10 +12,8 @@ from consilium.database import Database
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.tables import CATEGORIES
+from consilium.ingest.reclassification.stored_chart import restriction_name
 from consilium.ledger.errors import Refused
-
-RESTRICTION: Final = "restriction"
-"""The prefix of the name from which a record inherits the categories that its application has added."""
 
 
 async def restrict(session: Session, database: Database, references: Iterable[str]) -> None:
@@ -41,8 +38,3 @@ async def restrict(session: Session, database: Database, references: Iterable[st
             raise Refused("transaction.postponed", f"{reference} is still being recorded")
         if record.envelope != BLANK:
             await database.run(store, compartment.patient, record_id)
-
-
-def restriction_name(first_id: bytes) -> str:
-    """Return the name of a record's restriction, given the id of its first version."""
-    return f"{RESTRICTION}|{first_id.hex()}"

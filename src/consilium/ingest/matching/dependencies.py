@@ -1,7 +1,7 @@
 """Remember which names a chart's records inherit categories from, and which charts must be classified again.
 
 For example, a result names an order that has not arrived. The import stores a keyed hash of that name. When a sensitive
-order with the name arrives, its import finds the hash and queues the chart for `gateway.categories`.
+order with the name arrives, its import finds the hash and queues the chart for `ingest.reclassification`.
 """
 
 from __future__ import annotations
@@ -49,25 +49,31 @@ def queue(transaction: DatabaseTransaction, account: bytes) -> None:
         transaction.upsert(RECLASSIFICATIONS, row | {"account": transaction.encrypt(patient_ref, account)})
 
 
-def claim_new(database: Database, accounts: Collection[bytes], until_ms: int) -> dict[bytes, bytes]:
-    """Claim those of the charts that are queued and that no gateway has tried, and return their requests."""
-    accounts_by_owner = {database.patient_ref(account): account for account in accounts}
-    is_new = RECLASSIFICATIONS.c.due_ms == 0
+def queued_among(database: Database, accounts: Collection[bytes]) -> list[bytes]:
+    """Return those of some accounts whose charts are queued."""
     with database.read() as transaction:
-        rows = transaction.execute(RECLASSIFICATIONS.select().where(is_new)).all()
-    requests = {}
-    for row in (row for row in rows if row.patient in accounts_by_owner):
-        update = RECLASSIFICATIONS.update().where(is_new, RECLASSIFICATIONS.c.patient == row.patient)
-        with database.write() as transaction:
-            if transaction.execute(update.values(due_ms=until_ms)).rowcount:
-                requests[accounts_by_owner[row.patient]] = row.request
-    return requests
+        queued_refs = set(transaction.execute(sa.select(RECLASSIFICATIONS.c.patient)).scalars())
+    return [account for account in accounts if database.patient_ref(account) in queued_refs]
 
 
-def finish(transaction: DatabaseTransaction, account: bytes, request: bytes) -> None:
+def claim(database: Database, account: bytes, now_ms: int, duration_ms: int) -> bytes | None:
+    """Claim a chart that is queued and that no other process has claimed, and return its request."""
+    is_free = (RECLASSIFICATIONS.c.patient == database.patient_ref(account)) & (
+        RECLASSIFICATIONS.c.due_ms <= now_ms
+    )
+    with database.write() as transaction:
+        request = transaction.execute(sa.select(RECLASSIFICATIONS.c.request).where(is_free)).scalar()
+        update = RECLASSIFICATIONS.update().where(is_free).values(due_ms=now_ms + duration_ms)
+        return request if request is not None and transaction.execute(update).rowcount else None
+
+
+def finish(database: Database, account: bytes, request: bytes) -> None:
     """Take a chart off the queue, unless it has been queued again since this request."""
-    is_chart = RECLASSIFICATIONS.c.patient == transaction.database.patient_ref(account)
-    transaction.execute(RECLASSIFICATIONS.delete().where(is_chart, RECLASSIFICATIONS.c.request == request))
+    is_chart = RECLASSIFICATIONS.c.patient == database.patient_ref(account)
+    with database.write() as transaction:
+        transaction.execute(
+            RECLASSIFICATIONS.delete().where(is_chart, RECLASSIFICATIONS.c.request == request)
+        )
 
 
 def _hashes(transaction: DatabaseTransaction, account: bytes, names: Collection[str]) -> list[bytes]:

@@ -8,7 +8,8 @@ its own records, so it fingerprints such records once.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.client.crypto.envelope import HeaderFields
@@ -89,6 +90,17 @@ async def read_own_record(session: Session, record_id: bytes) -> OwnRecord | Non
         return OwnRecord(header, {})
 
 
+async def read_versions(
+    session: Session, versions: Sequence[RecordFingerprint]
+) -> AsyncIterator[tuple[RecordFingerprint, OwnRecord | None]]:
+    """Yield each version with its decrypted record, or with None if the record cannot be read."""
+    for start in range(0, len(versions), READ_AT_ONCE_MAX):
+        part = versions[start : start + READ_AT_ONCE_MAX]
+        own_records = await in_parts([version.record for version in part], partial(read_own_record, session))
+        for pair in zip(part, own_records, strict=True):
+            yield pair
+
+
 async def reconcile(
     session: Session, journal: IntakeJournal, patient: bytes, after: Cursor | None = None
 ) -> Reconciliation:
@@ -131,6 +143,14 @@ async def own_lines(session: Session, patient: bytes) -> list[RecordLine]:
     """Return the institution's readable records in a chart, with all their versions."""
     lines = await records_of(session.rpc, patient)
     return [line for line in lines if line.visible and line.author == session.identity]
+
+
+async def chart_fingerprints(session: Session, patient: bytes) -> list[RecordFingerprint]:
+    """Return the fingerprints of the institution's records in a chart."""
+    if not (record_lines := await own_lines(session, patient)):
+        return []
+    await wait_until_visible(session.rpc)
+    return [fingerprint for _, fingerprint in await fingerprint_records(session, patient, record_lines, {})]
 
 
 async def fingerprint_records(

@@ -36,10 +36,9 @@ from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, has_standing_consent, notice_id
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
-from consilium.ingest.matching.reconciliation import OwnRecord
+from consilium.ingest.matching.reconciliation import OwnRecord, read_versions
 from consilium.ingest.matching.record_index import RecordIndex, last_record
 from consilium.ingest.payloads import REPAIR_LABEL_PREFIX
-from consilium.ingest.repair.originals import read_versions
 from consilium.ingest.revisions import categories_of
 from consilium.ingest.validation.bundle import Bundle, Entry, PatientKey
 

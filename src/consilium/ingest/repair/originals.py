@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from functools import partial
 
 from consilium.client.events import wait_until_visible
-from consilium.client.operations.network.history import in_parts, records_of
+from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
-    RecordFingerprint,
     Withdrawal,
     original_bytes,
 )
-from consilium.ingest.matching.reconciliation import READ_AT_ONCE_MAX, OwnRecord, read_own_record
+from consilium.ingest.matching.reconciliation import (
+    read_versions,
+)
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.input_files import read_chart
@@ -91,17 +90,6 @@ async def plan_repair(
     for document in documents:
         await asyncio.to_thread(planner.complete_document, plan, *document)
     return plan
-
-
-async def read_versions(
-    session: Session, versions: Sequence[RecordFingerprint]
-) -> AsyncIterator[tuple[RecordFingerprint, OwnRecord | None]]:
-    """Yield each version with its decrypted record, or with None if the record cannot be read."""
-    for start in range(0, len(versions), READ_AT_ONCE_MAX):
-        part = versions[start : start + READ_AT_ONCE_MAX]
-        own_records = await in_parts([version.record for version in part], partial(read_own_record, session))
-        for pair in zip(part, own_records, strict=True):
-            yield pair
 
 
 def _terminated(raw: bytes) -> bytes:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final, TypeAlias
 
 from consilium.client.content_ids import content_ids_in
 from consilium.client.continuations import chain_from
@@ -17,17 +18,20 @@ from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
-from consilium.gateway.categories.restrictions import restriction_name
 from consilium.ingest.classification.inheritance import StoredRecord, inherit
 from consilium.ingest.classification.links import SourcedResource, plain_reference
 from consilium.ingest.classification.message_visits import visit_names
 from consilium.ingest.classification.table import Table
-from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import RecordFingerprint
-from consilium.ingest.matching.reconciliation import OwnRecord
+from consilium.ingest.matching.reconciliation import OwnRecord, read_versions
 from consilium.ingest.matching.record_index import RecordIndex, last_record
-from consilium.ingest.repair.originals import read_versions
 from consilium.ingest.revisions import categories_of
+
+RESTRICTION: Final = "restriction"
+"""The prefix of the name from which a record inherits the categories that its application has added."""
+
+NotedCategories: TypeAlias = Callable[[Iterable[str]], Mapping[str, Sequence[int]]]
+"""A blocking function that returns the categories which the institution has noted for some names, outside the chart."""
 
 
 @dataclass(eq=False, slots=True)
@@ -47,6 +51,7 @@ class StoredChart:
     def __init__(self, session: Session, patient: bytes, class_map: ClassMap | None, table: Table) -> None:
         self.patient = patient
         self.lines: Mapping[bytes, RecordLine] = {}
+        self.birth_date = ""
         self.records: dict[bytes, CurrentRecord] = {}
         self._session = session
         self._class_map = class_map
@@ -54,28 +59,38 @@ class StoredChart:
         self._general_id = b""
         self._visits_by_letter: dict[str, list[str]] = {}
 
-    async def load(self, index: RecordIndex, earlier_classes: EarlierClasses) -> None:
+    async def load(self, index: RecordIndex, noted_by_name: NotedCategories) -> None:
         """Read the records, and set the categories that each has gained."""
-        session = self._session
+        session, self.birth_date = self._session, index.birth_date
         await wait_until_visible(session.rpc)
         all_lines = await records_of(session.rpc, self.patient, with_parts=True)
         self.lines = {line.record: line for line in all_lines if line.author == session.identity}
         if not self.lines:
             return
         self._general_id, _, _ = await general_compartment(session, self.patient)
-        await asyncio.to_thread(self._list_records, index, earlier_classes)
+        await asyncio.to_thread(self._list_records, index, noted_by_name)
         async for version, own_record in read_versions(
             session, [record.version for record in self.records.values()]
         ):
             if own_record is not None:
                 await asyncio.to_thread(self._describe, self.records[version.record], own_record)
-        await asyncio.to_thread(self._inherit, earlier_classes)
+        await asyncio.to_thread(self._inherit, noted_by_name)
         if relabelled := [
             record for record in self.records.values() if record.stored.gained or self.open_versions(record)
         ]:
             family = await family_of(session, self.patient, [record.version.record for record in relabelled])
             await asyncio.to_thread(self._pass_to_parts, relabelled, family)
-            await asyncio.to_thread(self._inherit, earlier_classes)
+            await asyncio.to_thread(self._inherit, noted_by_name)
+
+    def exposed_records(self) -> list[CurrentRecord]:
+        """Return the records that need a new version. Those with files come last, because copying takes long."""
+        records = (
+            record
+            for record in self.records.values()
+            if (record.stored.gained and not has_all_compartments(record.lines[0]))
+            or self.open_content(record, record.content_ids)
+        )
+        return sorted(records, key=lambda record: bool(record.content_ids))
 
     def is_less_protected(self, line: RecordLine, other: RecordLine) -> bool:
         """Return whether a record lacks one of the sensitive compartments of another."""
@@ -109,7 +124,7 @@ class StoredChart:
             sorted(SENSITIVE if is_unsorted else record.stored.categories | record.stored.gained)
         ) or (GENERAL,)
 
-    def _list_records(self, index: RecordIndex, earlier_classes: EarlierClasses) -> None:
+    def _list_records(self, index: RecordIndex, noted_by_name: NotedCategories) -> None:
         earlier_ids = {line.later: line.record for line in self.lines.values() if line.later}
         current_versions = [
             (version, versions)
@@ -117,8 +132,7 @@ class StoredChart:
             if (version := last_record(versions)) is not None and not version.withdrawal
             if (line := self.lines.get(version.record)) is not None and line.visible and line.later is None
         ]
-        noted_categories = earlier_classes.by_reference(
-            self.patient,
+        noted_categories = noted_by_name(
             (
                 _served_name(version.kind, version.record)
                 for version, _ in current_versions
@@ -166,7 +180,7 @@ class StoredChart:
                 elif part_id in own_family.results and self.open_versions(record):
                     self.records[part_id].stored.gain(stored.labelled)
 
-    def _inherit(self, earlier_classes: EarlierClasses) -> None:
+    def _inherit(self, noted_by_name: NotedCategories) -> None:
         moved_ids = {
             made_of(self._session.wallet, line.record)[0] for line in self.lines.values() if line.erased
         }
@@ -181,9 +195,9 @@ class StoredChart:
         restricted = {
             restriction_name(record.lines[-1].record): record.stored for record in self.records.values()
         }
-        for name, categories in earlier_classes.by_reference(self.patient, restricted).items():
+        for name, categories in noted_by_name(restricted).items():
             restricted[name].gain(categories)
-        inherit(stored_records, earlier_classes.by_reference(self.patient, names))
+        inherit(stored_records, noted_by_name(names))
 
 
 def has_all_compartments(line: RecordLine) -> bool:
@@ -193,3 +207,8 @@ def has_all_compartments(line: RecordLine) -> bool:
 
 def _served_name(resource_type: str, record_id: bytes) -> str:
     return f"{resource_type}/{record_id.hex()}"
+
+
+def restriction_name(first_id: bytes) -> str:
+    """Return the name of a record's restriction, given the id of its first version."""
+    return f"{RESTRICTION}|{first_id.hex()}"
