@@ -1,6 +1,7 @@
 """The portal's clinical layer: shared vectors, entries, lists, the banner and series."""
 
 import base64
+import json
 import re
 from decimal import Decimal
 
@@ -599,6 +600,33 @@ def test_attachments_include_referenced_files_and_narrative(describe):
     assert (
         base64.b64decode(summary["attachments"][0]["data"]).decode().endswith("A &lt;b></h2><div>50 µg</div>")
     )
+
+
+@pytest.mark.parametrize(
+    ("markup", "content_type"),
+    [
+        (r"{\rtf1 No {\strike fracture} Größe}", "application/rtf"),
+        (r"Final: {\rtf1 fracture}", "application/rtf"),
+        ("<p>No <s>fracture</s></p>", "text/html; charset=utf-8"),
+    ],
+)
+def test_markup_in_a_text_field_is_shown_as_a_file(describe, markup, content_type):
+    result = {"resourceType": "Observation", "status": "final", "code": {"text": "Report"}}
+    entries = describe(
+        result | {"valueString": markup},
+        result | {"component": [{"code": {"text": "Part"}, "valueString": markup}]},
+        result | {"valueString": "<5", "note": [{"text": markup}]},
+        result | {"resourceType": "DiagnosticReport", "conclusion": markup},
+    )["entries"]
+    for entry in entries:
+        (file,) = entry["attachments"]
+        shown = json.dumps([entry[name] for name in ("value", "readable", "facts", "results")])
+        assert (file["contentType"], "fracture" in shown, "formatted text" in shown) == (
+            content_type,
+            False,
+            True,
+        )
+        assert "fracture" in base64.b64decode(file["data"]).decode("ascii")
 
 
 def test_a_report_belongs_to_a_study_by_its_accession_number_and_not_by_the_study_id(describe):

@@ -2,6 +2,7 @@
 
 import { bundled } from "./bundles.ts";
 import { list, object, objects, select, text, type Json } from "./elements.ts";
+import { formattedTexts } from "./markup.ts";
 import { isContained, typeOf, type Located } from "./references.ts";
 import { attachmentSize, fileFacts } from "./stored-files.ts";
 import type { Context } from "./titles.ts";
@@ -25,7 +26,8 @@ const base64 = (content: string) => btoa(Array.from(new TextEncoder().encode(con
 
 /** Returns false only if `attachmentsOf` finds nothing. It does not need the resource's description. */
 export const mayHaveAttachments = (resource: Json): boolean =>
-  ["Binary", "Bundle"].includes(typeOf(resource)) || Boolean(resource.text || resource.section) || attachmentElements(resource).length > 0;
+  ["Binary", "Bundle"].includes(typeOf(resource)) || Boolean(resource.text || resource.section) || attachmentElements(resource).length > 0
+  || formattedTexts(resource).length > 0;
 
 export function attachmentsOf(context: Context, { record, resource }: Located, isNamed: boolean): Attachment[] {
   const elements = typeOf(resource) === "Binary" && (text(resource.data) || fileFacts(resource).source) ? [resource] : attachmentElements(resource);
@@ -45,6 +47,7 @@ export function attachmentsOf(context: Context, { record, resource }: Located, i
       ...(target && !isContained(target) && { recordId: target.record.recordId }),
     };
   });
+  for (const { contentType, content } of formattedTexts(resource)) files.push({ title: context.language.phrase("narrative"), contentType, data: base64(content) });
   const narrated = bundled(resource, "Composition")[0] ?? resource;
   const narrative = object(narrated.text);
   const addsContent = list(narrated.section).length || !isNamed || narrative.status === "additional" || narrative.status === "extensions";

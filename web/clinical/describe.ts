@@ -11,6 +11,7 @@ import { choiceKey, codes, distinct, fold, join, list, object, objects, select, 
 import { FactWriter, findExtensions, PARTLY_CONVERTED, unconvertedText } from "./facts.ts";
 import { geneticFinding, geneticSources, isGenetic } from "./genetics.ts";
 import { capitalize } from "./language.ts";
+import { withoutMarkup } from "./markup.ts";
 import { reactionsOf, reactionsText, SEVERE } from "./reactions.ts";
 import { isContained, typeOf, type Located } from "./references.ts";
 import { categoryOf, ruleOf } from "./resource-types.ts";
@@ -189,8 +190,9 @@ function factsOf(context: Context, writer: FactWriter, located: Located, title: 
 }
 
 /** Describes a resource. If `withMembers` is false, the results leave out the members of a panel. */
-export function describe<R extends ChartRecord>(context: Context, located: Located<R>, withMembers = true): Described<R> {
+export function describe<R extends ChartRecord>(context: Context, original: Located<R>, withMembers = true): Described<R> {
   const { language, calendar, references } = context;
+  const located = withoutMarkup(original, language.phrase("formatted"));
   const { record, resource } = located;
   const type = typeOf(resource);
   const writer = new FactWriter(context, located);
@@ -208,7 +210,7 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const medication = referencedMedication(context, located);
   const exactValue = readable === value ? [] : [{ key: "value", label: language.phrase("exactValue"), text: value }];
   const facts = [...exactValue, ...medication.facts, ...factsOf(context, writer, located, title)];
-  const attachments = attachmentsOf(context, located, Boolean(title.text));
+  const attachments = attachmentsOf(context, original, Boolean(title.text));
   const [{ modifiers: urls, hasOthers }, unconverted] = [findExtensions(resource), unconvertedText(resource)];
   const modifiers = urls.filter((url) => !unconverted || url !== PARTLY_CONVERTED);
   const conditions = specimenConditions(context, located);
@@ -249,7 +251,7 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
     ...[...warnings, ...facts].map((part) => part.text), ...results.map((row) => `${row.title} ${row.value}`), ...attachments.map((file) => file.title),
     ...select(select(resource, "extension").filter((extension) => select(extension, "url")[0] === RECOGNISED_TEXT), "extension.valueString").map(text)];
   const entry: Entry<R> = {
-    record, recordId: record.recordId, source: record.source, confirmed: record.confirmed,
+    record: original.record, recordId: record.recordId, source: record.source, confirmed: record.confirmed,
     type, typeLabel, category: categoryOf(resource), title: name, value, readable,
     referenceRange: own?.referenceRange ?? "", interpretation: own?.interpretation ?? null,
     date, recorded, sortMs: (date ?? recorded).ms,
@@ -264,5 +266,5 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const specimens = list(resource.specimen).map((reference) => context.references.resolve(record, reference)?.resource ?? {});
   const concepts = type === "Observation" ? [resource.bodySite, ...specimens.map((specimen) => specimen.type)] : [];
   const materials = concepts.filter(Boolean).map((concept) => conceptText(context, concept).toLowerCase());
-  return { entry, resource, title, standing, measurements, materials };
+  return { entry, resource: original.resource, title, standing, measurements, materials };
 }

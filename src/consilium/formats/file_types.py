@@ -38,6 +38,16 @@ def media_type_of(content: bytes) -> str:
     return next((name for name, signature in _SIGNATURES.items() if re.match(signature, head)), "")
 
 
+def has_markup(text: str) -> bool:
+    """Return whether a text field holds RTF or HTML."""
+    return RTF_START in text or media_type_of(text[:HEAD_BYTES].encode(errors="replace")) == HTML
+
+
+def without_markup(text: str) -> str:
+    """Return a text field for a one-line display, which must not show markup and cannot show its formatting."""
+    return "formatted text, which only the record shows" if has_markup(text) else text
+
+
 def is_encoded_file(text: str) -> bool:
     """Return whether a text begins like a known format in Base64."""
     start = _BASE64_START.match(text)

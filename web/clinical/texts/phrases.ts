@@ -18,6 +18,7 @@ export const PHRASES = {
   pressure: ["{systolic} over {diastolic}", "{systolic} zu {diastolic}"],
   samples: ["sampled data, which only the source shows", "Messreihe, die nur das Original zeigt"],
   unreadable: ["a value that only the source shows", "ein Wert, den nur das Original zeigt"],
+  formatted: ["formatted text, which opens with the record", "formatierter Text, der sich mit dem Eintrag öffnet"],
   unavailable: ["not available in this chart", "in dieser Akte nicht verfügbar"],
   noValue: ["no value", "kein Wert"],
   unnamed: ["{type} (name not available)", "{type} (Name nicht verfügbar)"],

@@ -14,6 +14,7 @@ from consilium.formats import strict
 from consilium.formats.fhir import display, orders
 from consilium.formats.fhir.referrals import RESULT_TYPES
 from consilium.formats.fhir.values import code, codes, parts, text
+from consilium.formats.file_types import has_markup, without_markup
 from consilium.formats.results.flags import is_abnormal
 from consilium.formats.results.ranking import Rank, rank
 from consilium.gateway.bulk.summary.results import value_text
@@ -59,7 +60,7 @@ def notices_of(entry: Entry, *, is_sensitive: bool, ranking: Ranking = rank) -> 
             title[:TEXT_CHARS_MAX] or entry.type,
             entry.record,
             entry.type,
-            _shortened(value, resource, ranking),
+            _shortened(without_markup(value), resource, ranking),
             start_ms,
             end_ms,
             result_rank.flag[:TEXT_CHARS_MAX],
@@ -68,7 +69,7 @@ def notices_of(entry: Entry, *, is_sensitive: bool, ranking: Ranking = rank) -> 
             is_sensitive=is_sensitive,
             change="corrected" if stage_of(resource) is Stage.CORRECTED else "",
             digest=hashlib.sha256(msgspec.json.encode(identity)).digest()[:DIGEST_BYTES],
-            needs_reading=entry.type in RESULT_TYPES and _needs_reading(resource),
+            needs_reading=entry.type in RESULT_TYPES and (_needs_reading(resource) or has_markup(value)),
         )
 
     title = _title(resource)
@@ -150,7 +151,9 @@ def _shortened(value: str, resource: Resource, ranking: Ranking) -> str:
     """Shorten a value visibly, and put first the abnormal components and contained results that it then lacks."""
     beginning = value if len(value) <= TEXT_CHARS_MAX else f"{value[: TEXT_CHARS_MAX - 1]}…"
     members = (*parts(resource.get("component")), *parts(resource.get("contained")))
-    findings = (_labelled_value(member) for member in members if is_abnormal(ranking(member).flag))
+    findings = (
+        without_markup(_labelled_value(member)) for member in members if is_abnormal(ranking(member).flag)
+    )
     shown = display.join([*(finding for finding in findings if finding not in beginning), beginning])
     return shown if len(shown) <= FINDINGS_CHARS_MAX else f"{shown[: FINDINGS_CHARS_MAX - 1]}…"
 

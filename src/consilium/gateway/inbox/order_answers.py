@@ -24,6 +24,7 @@ from consilium.formats.fhir.answers import (
 )
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, with_focus
 from consilium.formats.fhir.values import parts, text
+from consilium.formats.file_types import without_markup
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.successors import successors
 from consilium.gateway.inbox import notices
@@ -187,7 +188,7 @@ def _cancellation_reason(resource: Mapping[str, Any]) -> str:
         ),
         *(text(note.get("text")) for note in parts(resource.get("note"))),
     ]
-    return display.join(reasons)[:REASON_CHARS_MAX]
+    return display.join(map(without_markup, reasons))[:REASON_CHARS_MAX]
 
 
 def _is_performed_by(institution: bytes, order: Follower) -> bool:

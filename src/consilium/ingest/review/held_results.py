@@ -16,6 +16,7 @@ from consilium.formats import strict
 from consilium.formats.fhir import display
 from consilium.formats.fhir.patient_details import name_of
 from consilium.formats.fhir.values import Resource, named_objects, text
+from consilium.formats.file_types import without_markup
 from consilium.formats.results.ranking import RESULT_TYPES, ResultRules, measurements_of, rank
 from consilium.ingest.matching.following_events import LATE_MS_MAX, is_history_load
 from consilium.ingest.readers import converted
@@ -82,7 +83,7 @@ def _results_in(resources: Sequence[Resource], rules: ResultRules) -> Iterator[H
         for measurement in measurements_of(resource):
             if (own_rank := rank(measurement, rules, text(patient.get("birthDate")))).needs_person:
                 values = (
-                    display.value_text(name, value)
+                    without_markup(display.value_text(name, value))
                     for name, value in measurement.items()
                     if name[:5] == "value"
                 )

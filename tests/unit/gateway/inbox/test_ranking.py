@@ -134,3 +134,15 @@ def test_a_result_that_needs_reading_is_not_acknowledged_with_the_normal_ones(el
         [view("a", SODIUM, replace(part, time_ms=SODIUM.time_ms, flag=part.value and "N"))]
     )
     assert (draw.rank, draw.panels) == ("abnormal", [])
+
+
+@pytest.mark.parametrize("markup", [r"{\rtf1 No {\strike %s}}", "<p>No <s>%s</s></p>"])
+def test_a_result_with_markup_must_be_opened_and_its_change_is_noticed(markup):
+    def part_of(finding):
+        resource = {"resourceType": "Observation", "status": "final", "valueString": markup % finding}
+        entry = SimpleNamespace(resource=resource, type="Observation", deleted=False, author=b"", record=b"1")
+        return notices_of(entry, is_sensitive=False)["result"]
+
+    first, second = part_of("fracture"), part_of("mass")
+    assert (first.value, first.needs_reading) == ("formatted text, which only the record shows", True)
+    assert first.digest != second.digest

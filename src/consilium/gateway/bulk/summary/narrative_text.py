@@ -23,6 +23,7 @@ from consilium.formats.fhir.display import (
 from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.partly_converted import PARTLY_CONVERTED, unconverted_text, warning_text
 from consilium.formats.fhir.values import Resource, code, parts, text
+from consilium.formats.file_types import without_markup
 from consilium.gateway.bulk.summary.records import Record, resolve
 from consilium.gateway.bulk.summary.results import (
     SEVERE,
@@ -58,7 +59,10 @@ def content_text(record: Record, chart: OpenChart, now: ClinicalDate) -> str:
     ]
     for reference in select(resource, "result") + select(resource, "hasMember"):
         details.append(_member_text(resolve(resource, reference, chart), reference, chart))
-    details += [text(resource.get("conclusion")), *map(concept_text, select(resource, "conclusionCode"))]
+    details += [
+        without_markup(text(resource.get("conclusion"))),
+        *map(concept_text, select(resource, "conclusionCode")),
+    ]
     details += [
         f"Reason: {reason}" for reason in map(concept_text, select(resource, "statusReason")) if reason
     ]
@@ -153,7 +157,7 @@ def _value_text(record: Record) -> str:
 def _result_text(name: str, observation: Resource) -> str:
     range_text = reference_range_text(observation)
     return qualified(
-        join([name, value_text(observation)], " "),
+        join([name, without_markup(value_text(observation))], " "),
         flag_text(observation),
         range_text and f"reference range {range_text}",
     )
