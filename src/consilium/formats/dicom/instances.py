@@ -41,6 +41,7 @@ CONVERTED_BYTES_MAX: Final = 4 * 1024 * 1024
 """Beyond this many bytes of attributes, large values stay undecoded."""
 DEPTH_MAX: Final = 32
 CACHED_ELEMENTS_MAX: Final = 4096
+_INFLATED_PIECE_BYTES: Final = 1024 * 1024
 _PREAMBLE_BYTES: Final = 128
 _UNDEFINED_LENGTH: Final = 0xFFFFFFFF
 _ITEM: Final = struct.Struct("<4sI")
@@ -205,11 +206,16 @@ def _transfer_syntax(file: _LimitedFile) -> str:
 
 
 def _inflate(file: BinaryIO) -> bytes:
-    decompressor = zlib.decompressobj(-zlib.MAX_WBITS)
-    inflated = decompressor.decompress(file.read(LOADED_BYTES_MAX), LOADED_BYTES_MAX)
-    if not decompressor.eof:
+    """Decompress in pieces, because zlib would hold a large result twice."""
+    decompressor, inflated = zlib.decompressobj(-zlib.MAX_WBITS), io.BytesIO()
+    for _ in range(2 * LOADED_BYTES_MAX // _INFLATED_PIECE_BYTES):
+        compressed = decompressor.unconsumed_tail or file.read(_INFLATED_PIECE_BYTES)
+        inflated.write(decompressor.decompress(compressed, _INFLATED_PIECE_BYTES))
+        if decompressor.eof or inflated.tell() > LOADED_BYTES_MAX:
+            break
+    if not decompressor.eof or inflated.tell() > LOADED_BYTES_MAX:
         raise _invalid(f"its deflated content is cut short, or has more than {LOADED_BYTES_MAX} bytes")
-    return inflated
+    return inflated.getvalue()
 
 
 def _representation(raw: Any) -> str:
