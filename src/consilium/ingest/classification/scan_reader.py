@@ -35,6 +35,11 @@ FAX_WIDTH: Final = 1_728
 CONFIDENCE_MIN: Final = 70
 DOUBTFUL_SHARE_MAX: Final = 0.05
 """The share of a page's words that may have a lower confidence."""
+LONE_CONFIDENCE_MIN: Final = 55
+"""The confidence that suffices for a short page's only doubtful word, or for a heading in line with the print."""
+HEADING_HEIGHT_RATIO_MAX: Final = 1.4
+HEADING_OFFSET_MAX: Final = 15
+"""The distance between the left edges of such a heading and of the line before or after it."""
 WORD_HEIGHT_MAX: Final = 130
 """Tesseract can take a picture for one large character."""
 LINE_LENGTH_MIN: Final = 90
@@ -94,8 +99,7 @@ def read_page(image: Image.Image, languages: str) -> tuple[str, str]:
         )
         for _, paragraph in groupby(words, lambda word: word.paragraph)
     )
-    confidences = [word.confidence for word in words if re.search(r"[^\W\d_]{3}", word.text)]
-    if sum(confidence < CONFIDENCE_MIN for confidence in confidences) > DOUBTFUL_SHARE_MAX * len(confidences):
+    if _is_poor([word.confidence for word in words if re.search(r"[^\W\d_]{3}", word.text)]):
         return text, "a page with poor recognition"
     shades = np.asarray(page)
     stray_ink = _without_lines(shades < np.median(shades[::8, ::8]) - _INK_CONTRAST_MIN)
@@ -133,17 +137,40 @@ def _recognise(page: Image.Image, languages: str) -> list[_Word]:
     return words
 
 
+def _is_poor(confidences: list[float]) -> bool:
+    doubtful = [confidence for confidence in confidences if confidence < CONFIDENCE_MIN]
+    is_lone_doubt = len(doubtful) == 1 < len(confidences) and doubtful[0] >= LONE_CONFIDENCE_MIN
+    return len(doubtful) > DOUBTFUL_SHARE_MAX * len(confidences) and not is_lone_doubt
+
+
 def _printed(words: list[_Word]) -> list[_Word]:
-    """Return the sure words, and the doubtful ones that have the size of the sure words in their line."""
+    """Return the sure words, and the doubtful ones that have the size of the sure words in or next to their line."""
     printed_words: list[_Word] = []
-    for _, line in groupby(words, lambda word: (word.paragraph, word.line)):
-        line_words = list(line)
-        sure_words = [word for word in line_words if word.confidence >= CONFIDENCE_MIN]
-        heights = [word.height for word in sure_words if re.search(r"\w", word.text)]
-        height_max = min(2 * statistics.median(heights), WORD_HEIGHT_MAX) if heights else 0
-        printed_words += (word for word in sure_words if word.height <= WORD_HEIGHT_MAX)
-        printed_words += (word for word in line_words if word.height <= height_max)
+    lines = [list(line) for _, line in groupby(words, lambda word: (word.paragraph, word.line))]
+    for number, line in enumerate(lines):
+        height_max = min(2 * _print_height(line), WORD_HEIGHT_MAX)
+        if not height_max and all(word.confidence >= LONE_CONFIDENCE_MIN for word in line):
+            neighbours = lines[max(number - 1, 0) : number + 2]
+            aligned_lines = (
+                other for other in neighbours if abs(other[0].left - line[0].left) <= HEADING_OFFSET_MAX
+            )
+            height_max = min(
+                HEADING_HEIGHT_RATIO_MAX * max(map(_print_height, aligned_lines)), WORD_HEIGHT_MAX
+            )
+        printed_words += (
+            word
+            for word in line
+            if word.height <= (WORD_HEIGHT_MAX if word.confidence >= CONFIDENCE_MIN else height_max)
+        )
     return printed_words
+
+
+def _print_height(line: list[_Word]) -> float:
+    """Return the usual height of a line's sure words, or 0 if it has none."""
+    heights = [
+        word.height for word in line if word.confidence >= CONFIDENCE_MIN and re.search(r"\w", word.text)
+    ]
+    return statistics.median(heights) if heights else 0
 
 
 def _without_lines(ink: _Mask) -> _Mask:

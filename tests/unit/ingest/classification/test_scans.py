@@ -6,7 +6,7 @@ import math
 import pytest
 from PIL import ImageDraw, ImageFilter
 
-from consilium.ingest.classification import scans
+from consilium.ingest.classification import scan_reader, scans
 from consilium.ingest.classification.file_text import read_file
 from consilium.ledger.errors import Refused
 from scripts.tooling import faxes
@@ -83,3 +83,15 @@ def test_a_missing_program_or_language_is_named(monkeypatch):
     monkeypatch.setenv("PATH", "")
     with pytest.raises(Refused, match="not on the PATH"):
         scans.require_tesseract(["eng"])
+
+
+@pytest.mark.parametrize(
+    ("confidence", "left", "height", "is_printed"),
+    [(60, 170, 40, True), (40, 170, 40, False), (60, 400, 40, False), (60, 170, 60, False)],
+)
+def test_a_doubtful_heading_counts_as_print_only_if_it_is_like_the_next_line(
+    confidence, left, height, is_printed
+):
+    heading = scan_reader._Word(("1", "1"), "1", left, 100, 200, height, confidence, "Diagnosis")
+    next_word = scan_reader._Word(("1", "1"), "2", 168, 153, 200, 32, 96, "Sinusitis")
+    assert (heading in scan_reader._printed([heading, next_word])) == is_printed
