@@ -44,6 +44,8 @@ EXAMPLE_PACKAGES = {
     ),
 }
 """The package of HL7's examples with its digest, and the examples that the tests of care plans apply."""
+OHIF_PACKAGE = "@ohif/app@3.12.0"
+OHIF_DIGEST = "D+SyPEOhW7E+P+ZfzFO1C3n8qwTfKSXExNEt2DPB5QHoLjSnUVTqEE+xaWX2B9p53boJfKWEM4b4SIVmz0qmOA=="
 JVM_FLAGS = (
     *("-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
     *("-XX:+UseSerialGC", "-Xms1500m", "-Xmn300m", "-Xmx3g", "-XX:MetaspaceSize=512m"),
@@ -140,13 +142,31 @@ def plan_definitions() -> Path:
     return _unpacked("examples", EXAMPLE_PACKAGES)
 
 
+def ohif() -> Path:
+    """Return the folder of the built OHIF viewer."""
+
+    def install(folder: Path) -> None:
+        path = _packed(folder, OHIF_PACKAGE, OHIF_DIGEST)
+        with tarfile.open(path) as archive:
+            members = [member for member in archive if not member.name.endswith(".map")]
+            archive.extractall(folder, members, filter="data")
+        path.unlink()
+
+    return _cached("ohif", OHIF_DIGEST.encode(), install) / "package/dist"
+
+
+def _packed(folder: Path, package: str, digest: str) -> Path:
+    _npm(folder, "pack", "--ignore-scripts", package)
+    path = folder / f"{re.sub('[@/]', '-', package.removeprefix('@'))}.tgz"
+    if base64.b64encode(hashlib.sha512(path.read_bytes()).digest()).decode() != digest:
+        raise InstallationError(f"The archive of {package} does not have the pinned digest.")
+    return path
+
+
 def _unpacked(name: str, packages: dict[str, tuple[str, str]]) -> Path:
     def install(folder: Path) -> None:
         for package, (digest, wanted) in packages.items():
-            _npm(folder, "pack", "--ignore-scripts", package)
-            path = folder / f"{package.replace('@', '-')}.tgz"
-            if base64.b64encode(hashlib.sha512(path.read_bytes()).digest()).decode() != digest:
-                raise InstallationError(f"The archive of {package} does not have the pinned digest.")
+            path = _packed(folder, package, digest)
             with tarfile.open(path) as archive:
                 for member in archive:
                     if re.fullmatch(rf"package/{wanted}\.json", member.name):
