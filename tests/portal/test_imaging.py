@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pydicom
 import pytest
+from aiohttp import web
 from playwright.async_api import expect
 
 from consilium.appkit.demo_network import DemoSite
@@ -15,8 +16,11 @@ from consilium.cli.demo.roles import imaging
 from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
 from consilium.formats import dates
 from consilium.testkit.synthetic.studies import STOW_TYPE, stow_body, study_uid
+from scripts.tooling.distribution import portal_build
 from tests.portal.charts import open_section
 from tests.portal.demo import demo_of, few_people
+from tests.support.dicom_images import drawn, shared_images
+from tests.unit.gateway.smart.hospital import serving
 
 pytestmark = [
     pytest.mark.cluster,
@@ -34,9 +38,9 @@ LOSSLESS_SAMPLES = {
 PIXELS = """(canvas) => [...canvas.getContext("2d")
     .getImageData(0, 0, canvas.width, canvas.height).data.filter((_, at) => at % 4 === 0)]"""
 DECODE = """(content) => new Promise((resolve) => {
-    globalThis.decoder ??= new Worker("workers/dicom.js", { type: "module" });
+    globalThis.decoder ??= new Worker("/workers/dicom.js", { type: "module" });
     decoder.onmessage = ({ data }) => resolve(data.problem
-        ?? [...new Uint8Array(data.pixels).filter((_, at) => at % 4 === 0)]);
+        ?? [data.height, data.width, [...new Uint8Array(data.pixels).filter((_, at) => at % 4 === 0)]]);
     decoder.postMessage({ file: Uint8Array.from(atob(content), (letter) => letter.charCodeAt(0)).buffer, frame: 0 });
 })"""
 
@@ -124,10 +128,25 @@ async def test_a_doctor_and_the_patient_see_and_download_the_same_study(visitor,
         original = pydicom.dcmread(SAMPLES / "MR_small.dcm")
         for encoding in ("implicit", "bigendian", "RLE", "jp2klossless", "jpeg_ls_lossless"):
             content = base64.b64encode((SAMPLES / f"MR_small_{encoding}.dcm").read_bytes()).decode()
-            assert likeness(await page.evaluate(DECODE, content), original) > 0.98, encoding
+            assert likeness((await page.evaluate(DECODE, content))[2], original) > 0.98, encoding
         assert "Error" in await page.evaluate(DECODE, "AAAA")
 
 
 async def decision_count(patient):
     parameters = {"subject": patient.account.hex(), "kinds": ["access.decided"]}
     return len((await patient.session.rpc.call("events.list", **parameters))["events"])
+
+
+async def test_the_patients_viewer_draws_the_shared_images_as_the_gateway_does(visitor):
+    async with serving([web.static("/", portal_build.BUILT)]) as site:
+        await visitor.page.goto(f"{site}/workers/dicom.js")
+        differences = {}
+        for name, file in shared_images().items():
+            reply, expected = (
+                await visitor.page.evaluate(DECODE, base64.b64encode(file).decode()),
+                drawn(file),
+            )
+            assert isinstance(reply, list), (name, reply)
+            pixels = np.reshape(reply[2], reply[:2])
+            differences[name] = np.abs(pixels - expected).mean() if pixels.shape == expected.shape else 255
+    assert {name: difference for name, difference in differences.items() if difference > 2} == {}

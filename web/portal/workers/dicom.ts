@@ -1,7 +1,8 @@
 // Decodes DICOM images for imaging/decoder.ts. It keeps the last file, so that the page sends a file with many frames only once.
 
 import "../imaging/quiet-console.ts";
-import { DicomImage, NativePixelDecoder, WindowLevel } from "dcmjs-imaging";
+import { DicomImage, NativePixelDecoder } from "dcmjs-imaging";
+import { draw } from "../imaging/display-attributes.ts";
 
 export interface FrameRequest {
   file?: ArrayBuffer;
@@ -24,7 +25,7 @@ async function render({ file, frame, window }: FrameRequest): Promise<FrameReply
   }
   if (!image) return { problem: "The file could not be read." };
   if (!UNCOMPRESSED.test(image.getTransferSyntaxUid()) && !NativePixelDecoder.isInitialized()) await NativePixelDecoder.initializeAsync();
-  const { width, height, pixels } = image.render({ frame, windowLevel: window && new WindowLevel(...window) });
+  const { width, height, pixels } = draw(image, frame, window);
   return { width, height, pixels };
 }
 

@@ -6,45 +6,14 @@ import struct
 import numpy as np
 import pydicom
 import pytest
-from PIL import Image
 from pydicom import Dataset
 
 from consilium.formats.dicom import instances, transcoding
-from consilium.formats.dicom.pixels import Frame, Rendering, overlay_tags, render
 from consilium.ledger.errors import Refused
-from consilium.testkit.synthetic.studies import generate_study
+from tests.support.dicom_images import drawn, image, read
 from tests.support.dicom_samples import VALID, rejection_note
 
 pytestmark = [pytest.mark.integration, pytest.mark.filterwarnings("ignore::UserWarning:pydicom")]
-
-PATIENT = {
-    "identifier": [{"system": "urn:oid:2.999.1", "value": "1"}],
-    "name": [{"family": "Gale", "given": ["Nora"]}],
-}
-
-
-def image(side=64, elements=(), **attributes):
-    """Return a file whose values rise from left to right, and that has no window."""
-    dataset = pydicom.dcmread(io.BytesIO(next(iter(generate_study(PATIENT, 1, side)))))
-    for name in ("WindowCenter", "WindowWidth", "RescaleSlope", "RescaleIntercept", "PixelSpacing"):
-        dataset.pop(name, None)
-    dataset.update({"PixelData": np.tile(np.arange(side, dtype="<u2") * 8, (side, 1)).tobytes()} | attributes)
-    for element in elements:
-        dataset.add_new(*element)
-    dataset.save_as(file := io.BytesIO())
-    return file.getvalue()
-
-
-def read(file):
-    return instances.InstanceReader().read(io.BytesIO(file), len(file))
-
-
-def drawn(file):
-    entry, details, _ = read(file)
-    values = {tag: file[start : start + size] for tag, (start, size) in details.bulk.items()}
-    overlays = {tag: values[tag] for tag in overlay_tags(values)}
-    frame = Frame(details, entry.transfer_syntax, 0, values["7FE00010"], overlays)
-    return np.array(Image.open(io.BytesIO(render(frame, Rendering("image/png", 90)))))
 
 
 @pytest.mark.parametrize("name", ["PixelSpacing", "ImagerPixelSpacing", "PixelAspectRatio"])
