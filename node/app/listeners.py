@@ -10,7 +10,6 @@ from functools import partial
 from typing import Final
 
 from consilium.appkit import plugins
-from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc.values import BEFORE_ALL
 from consilium.config import gateway_address
 from consilium.config.layout import REFUSE_OUTDATED_FILE
@@ -25,6 +24,7 @@ from consilium.node.app.startup import (
 )
 from consilium.node.metrics.registry import Metrics
 from consilium.node.portal.listener import Host, portal_listener, portal_methods
+from consilium.node.portal.lookups import LookupLog, PatientTables
 from consilium.node.portal.pages import Pages
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.documents import DocumentRoutes
@@ -70,19 +70,11 @@ def build_listeners(
     store, wallet, vault = resources.executor.store, resources.wallet, services.custody.vault
     service = _build_service(config, resources, kernel, services, status)
 
-    def graph_of(account: bytes) -> AccountGraph:
-        open_database = services.institution.database
-        if open_database is None or not open_database.was_created:
-            return AccountGraph()
-        from consilium.database import people
-
-        open_database().prepare(people.SCHEMA)
-        with open_database().read() as transaction:
-            return people.checked_graph(people.graph_in(transaction, [account]), store.state)
-
-    portal_rpc_methods = portal_methods(
-        resources.clock, Host(None if wallet is None else wallet.identity, lambda: store.state, graph_of)
-    )
+    host = Host(None if wallet is None else wallet.identity, lambda: store.state)
+    if services.institution.database is not None:
+        tables = PatientTables(services.institution.database, host.state)
+        host = host._replace(graph_of=tables.graph_of, lookups=LookupLog(tables.save_reads))
+    portal_rpc_methods = portal_methods(resources.clock, host)
     encrypted_calls = None
     if wallet is not None:
         encrypted_calls = EncryptedCallHandler(
@@ -92,7 +84,7 @@ def build_listeners(
             metrics=metrics,
             on_broken=on_broken,
             # Otherwise our staff could read everything through any other member's listener.
-            portal_methods=portal_methods(resources.clock, Host(None, lambda: store.state, graph_of)),
+            portal_methods=portal_methods(resources.clock, host._replace(institution=None)),
             requires_hybrid=config.node.require_hybrid_calls,
         )
 

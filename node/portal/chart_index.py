@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Any, Final
 
 from consilium.client.rpc.values import BEFORE_ALL
@@ -40,17 +41,21 @@ class ChartIndex:
 
     def concerns(self, event: Event, compartments: set[bytes]) -> bool:
         """Return whether an event about a record, a bundle or an erasure concerns one of these compartments."""
-        body = _decode(event)
+        body = decode_event(event)
         if hasattr(body, "record"):
             index_keys = [body.record]
         elif hasattr(body, "bundle"):
             index_keys = [(getattr(body, "author", None) or event.subjects[:2][-1]) + body.bundle]
         elif not (index_keys := body.records):  # The erasure covers a compartment or the whole chart.
             return body.compartment is None or body.compartment in compartments
+        return self.has_any(index_keys, compartments)
+
+    def has_any(self, index_keys: Iterable[bytes], compartments: set[bytes]) -> bool:
+        """Return whether one of these records or bundles belongs to one of these compartments."""
         return any(compartments.intersection(self._compartments.get(key, ())) for key in index_keys)
 
     def _add(self, event: Event) -> None:
-        body = _decode(event)
+        body = decode_event(event)
         if event.kind == records.ANCHORED.name:
             self._bundles_by_record[body.record] = event.subjects[1] + body.bundle
             compartments = {body.compartment}
@@ -61,5 +66,6 @@ class ChartIndex:
             self._compartments[key] = tuple(compartments.union(self._compartments.get(key, ())))
 
 
-def _decode(event: Event) -> Any:
+def decode_event(event: Event) -> Any:
+    """Return the data of an event of the shared contracts."""
     return codec.decode(event.data, _EVENT_KINDS[event.kind].data, EVENT_BYTES_MAX)

@@ -136,7 +136,11 @@ async def test_another_members_employee_sees_a_chart_only_while_the_patient_cons
     async with RpcClient(network[1]) as portal:
         for kind in ("transaction", "verdict"):
             query = {"kind": kind, "transaction": release["transaction"]}
-            assert await portal.call("receipt.get", **query, token=token_of(cluster.session(0)))
+            sessions = map(cluster.session, range(3))
+            custodian = next(
+                session for session in sessions if session.identity.hex() == release["subjects"][1]
+            )
+            assert await portal.call("receipt.get", **query, token=token_of(custodian))
             with pytest.raises(Refused, match=r"portal\.unauthorised"):
                 await portal.call("receipt.get", **query, token=token_of(eve))
 

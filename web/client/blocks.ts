@@ -1,6 +1,7 @@
 // What a patient's denials mean for a representative, from protocol version 7. The rules are those of `contracts/people/blocks.py`.
 
 import type { Session } from "./session.js";
+import { partyOf } from "./identities.ts";
 
 export interface Provision {
   depth: number;
@@ -64,7 +65,7 @@ export async function isBlocked(session: Session, person: string, patient: strin
 /** Returns whether a consent's denials apply to a guardian. They do not if another private person, such as the other parent, signed them. */
 export async function binds(session: Session, consent: Pick<Consent, "patient" | "granted_by">, guardian: string): Promise<boolean> {
   if ([consent.patient, guardian].includes(consent.granted_by) || !(await hasStrictPowers(session))) return true;
-  return (await session.state("identity", consent.granted_by))?.kind === "institution";
+  return (await partyOf(session, consent.granted_by))?.kind === "institution";
 }
 
 /** Returns whether a denial stops this guardian from sharing with a relative or by link. */

@@ -1,6 +1,7 @@
 // What a patient decides: who may read, what, for which purposes and until when; and who may not.
 
 import { isEndedByRefusal } from "./choices.ts";
+import { partyOf } from "./identities.ts";
 import { FOREVER } from "./codec.js";
 import { foundersOf } from "./enrolment.js";
 import { eventsOfAll, told } from "./events.js";
@@ -131,7 +132,7 @@ async function standingOf(session, consent, timeMs) {
 async function endedWithGuardianship(session, consent) {
   const [{ effect, actors }] = consent.provisions;
   if (consent.granted_by === consent.patient || consent.parent !== null || effect !== "permit" || !actors) return false;
-  const { kind, sponsor } = (await session.state("identity", actors[0])) ?? {};
+  const { kind, sponsor } = (await partyOf(session, actors[0])) ?? {};
   const isPersonal = kind === "patient" || (kind === "guest" && sponsor === consent.granted_by);
   return isPersonal && !(await grantorRemains(session, consent));
 }

@@ -2,6 +2,7 @@
 // except that a node could omit a person from `relations`. The rules are those of `contracts/access/death.py` and `relatives.py`.
 
 import { fromHex, toHex } from "../msgpack.js";
+import { partyOf } from "./identities.ts";
 import { EVERYBODY, isBlocked, isRestricted } from "./blocks.ts";
 import { readCode, writeCode } from "./codes.js";
 import { pastEvents } from "./events.js";
@@ -203,6 +204,6 @@ export const personCode = (identity: string): string => writeCode(PERSON_CODE, f
 export async function personOfCode(session: Session, code: string): Promise<string> {
   const { kind, secret } = readCode(code, "portal.bad_person_code");
   const identity = toHex(secret);
-  require(kind === PERSON_CODE && (await session.state("identity", identity))?.kind === "patient", "portal.bad_person_code", "no account has this code");
+  require(kind === PERSON_CODE && (await partyOf(session, identity))?.kind === "patient", "portal.bad_person_code", "no account has this code");
   return identity;
 }

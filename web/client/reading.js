@@ -2,6 +2,7 @@
 // a refusal with its reason. A patient reads everything of their own.
 
 import { fromHex, join, toHex } from "../msgpack.js";
+import { partyOf } from "./identities.ts";
 import { tagged } from "./hash.js";
 import { nodesElsewhere } from "./institutions.js";
 import { part } from "./pieces.js";
@@ -366,10 +367,10 @@ class Known {
   // That the key which signed a header speaks, or spoke, for the author: its own, or of its staff.
   async checkAuthor(key, author) {
     const entry = await this.state("key", key);
-    const signer = entry && (await this.state("identity", entry.identity));
+    const signer = entry && (await partyOf(this, entry.identity));
     const isStaff = signer?.kind === "practitioner" && signer.sponsor === author;
     // The ledger checked the representative who anchored a patient-supplied record, and the anchor covers the header.
-    const isAuthorised = entry && (entry.identity === author || isStaff || (await this.state("identity", author))?.kind === "patient");
+    const isAuthorised = entry && (entry.identity === author || isStaff || (await partyOf(this, author))?.kind === "patient");
     require(isAuthorised, "sealing.bad_signature", "the key does not speak for the author");
   }
 }

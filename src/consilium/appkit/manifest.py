@@ -72,6 +72,8 @@ class Application:
         portal: The folder with the application's portal pages.
         public_events: The kinds of event that anyone may list at the portal listener, even under an institution. They
             must reveal nothing about a patient.
+        listed_ids: The names of the state slots whose ids anyone can find, such as a trial's. Knowing such an id does
+            not entitle a caller of the portal listener to its events.
         urgent_events: The kinds of event of which their first subject, a patient, is notified by Web Push and email.
         demo: The module that `consilium demo <name>` runs.
         demo_data: The module that adds roles and data to `consilium demo` (`appkit.demo_network`).
@@ -101,6 +103,7 @@ class Application:
     delay_errors: tuple[str, ...] = ()
     demo: str | None = None
     demo_data: str | None = None
+    listed_ids: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if not NAME_PATTERN.fullmatch(self.name):

@@ -280,6 +280,11 @@ def public_events() -> frozenset[str]:
     return frozenset(kind for plugin in installed().values() for kind in plugin.manifest.public_events)
 
 
+def listed_ids() -> list[tuple[str, str]]:
+    """Return each application's name with each of its state slots whose ids are public."""
+    return [(name, slot) for name, plugin in installed().items() for slot in plugin.manifest.listed_ids]
+
+
 def converters() -> dict[str, Callable[[Path], Any]]:
     """Return the function with which each application shows what it reads from a file."""
     return {

@@ -2,6 +2,7 @@
 
 import { html } from "lit";
 import { type Channel, hostKeyOf, joinPairing } from "../../client/pairing.ts";
+import { partyOf } from "../../client/identities.ts";
 import { require } from "../../client/refused.js";
 import { actionButton } from "../parts/action-button.ts";
 import { successCallout } from "../parts/callout.ts";
@@ -29,7 +30,7 @@ class GuardianPage extends Page {
   override async load(): Promise<void> {
     const [{ session }, [code = ""]] = [this, this.path];
     const key = await session.state("key", hostKeyOf(code));
-    const host = key && (await session.state("identity", key.identity));
+    const host = key && (await partyOf(session, key.identity));
     // The offer names the guardian, so it must come from a member of staff.
     require(host?.kind === "practitioner", "portal.pairing_invalid");
     this.#institution = host.sponsor;

@@ -4,6 +4,7 @@
 // device with that key can answer. The caller begins each message with their own key, which the device does not know yet.
 
 import { Refused } from "../../client/refused.js";
+import { partyOf } from "../../client/identities.ts";
 import { Room } from "../../client/rooms.js";
 import type { Session } from "../../client/session.js";
 import { toHex } from "../../msgpack.js";
@@ -31,7 +32,7 @@ export async function findCaller(session: Session, hospital: string): Promise<{ 
   const keyIn = (text: string): string => text.slice(0, KEY_CHARS);
   const [text] = await roomOf(session, session.wallet.signingKey, hospital, keyIn).hear().catch((error) => (isUnopened(error) ? [] : Promise.reject(error)));
   const keyEntry = text && (await session.state("key", keyIn(text)));
-  const caller = keyEntry && (await session.state("identity", keyEntry.identity));
+  const caller = keyEntry && (await partyOf(session, keyEntry.identity));
   return caller?.kind === "practitioner" && caller.sponsor !== hospital ? { callerKey: keyIn(text), institution: caller.sponsor } : null;
 }
 

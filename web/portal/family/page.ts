@@ -2,6 +2,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { isBlocked } from "../../client/blocks.ts";
+import { partyOf } from "../../client/identities.ts";
 import { consents, revoke } from "../../client/consents.js";
 import { type Relation, type Representative, dismissRepresentative, personCode, removeExecutor, representativesOf } from "../../client/family.ts";
 import { classesBy } from "../pages/sharing-facts.js";
@@ -50,7 +51,7 @@ class FamilyPage extends Page {
       this.isOwn ? refreshRelations(session) : [], classesBy(session, patient), session.stateAt("identity", patient)]);
     const permits = granted.filter((one) => one.effect === "permit" && one.grantee && ["active", "pending"].includes(one.standing));
     const people = [...new Set([...permits.map((one) => one.grantee), ...representatives.map((one) => one.identity)])];
-    const identities = await Promise.all(people.map((id) => session.state("identity", id)));
+    const identities = await Promise.all(people.map((id) => partyOf(session, id)));
     this.#patients = new Set(people.filter((_, at) => identities[at]?.kind === "patient"));
     const blocks = await Promise.all(representatives.map(({ identity }) => isBlocked(session, identity, patient)));
     this.#blocked = new Set(representatives.filter((_, index) => blocks[index]).map(({ identity }) => identity));

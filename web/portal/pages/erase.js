@@ -2,6 +2,7 @@
 
 import { html, nothing } from "lit";
 import { hasStrictPowers } from "../../client/blocks.ts";
+import { partyOf } from "../../client/identities.ts";
 import { generalOf } from "../../client/consents.js";
 import { isPart } from "../../client/content-ids.ts";
 import { erasedKeys, renewErasedKeys } from "../../client/erased-keys.ts";
@@ -61,7 +62,7 @@ class ErasePage extends Page {
     this.summaryHolders = await summaryHolders(this.session, this.patient);
     this.needsKey = this.isOwn && (await erasedKeys(this.session)).length > 0;
     const requesters = this.past.filter(({ outcome }) => outcome === "contested").map((erasure) => erasure.requested_by);
-    const identities = await Promise.all(requesters.map((id) => this.session.state("identity", id)));
+    const identities = await Promise.all(requesters.map((id) => partyOf(this.session, id)));
     this.guardians = new Set(requesters.filter((_, index) => identities[index]?.kind !== "institution"));
     for (const erasure of this.past.filter(({ outcome }) => outcome === "pending")) {
       erasure.isOutdated = await coversNewerRecords(this.session, erasure);

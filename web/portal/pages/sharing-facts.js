@@ -2,6 +2,7 @@
 // word of the node.
 
 import { choicesOf, isShared } from "../../client/choices.ts";
+import { partyOf } from "../../client/identities.ts";
 import { consents } from "../../client/consents.js";
 import { CLASSES, classesOf, foundersOf } from "../../client/enrolment.js";
 import { pastEvents } from "../../client/events.js";
@@ -39,10 +40,10 @@ export async function factsOf(session, patient, also = []) {
   const [guests, ownGuests, relatives] = [new Set(), new Set(), new Set()];
   for (const one of [...granted.map((each) => each.grantee), ...also]) {
     if (!one || people.has(one) || guests.has(one)) continue;
-    const { kind, sponsor } = (await session.state("identity", one)) ?? {};
+    const { kind, sponsor } = (await partyOf(session, one)) ?? {};
     if (kind === "patient") relatives.add(one);
     if (kind === "guest" && sponsor === session.identity) ownGuests.add(one);
-    const isForeign = kind === "guest" && sponsor && (await session.state("identity", sponsor))?.kind === "guest";
+    const isForeign = kind === "guest" && sponsor && (await partyOf(session, sponsor))?.kind === "guest";
     if (kind === "guest" && !isForeign) guests.add(one);
     else people.set(one, kind === "practitioner" ? sponsor : null);
   }

@@ -2,6 +2,7 @@
 
 import { html } from "lit";
 import { consents } from "../../client/consents.js";
+import { partyOf } from "../../client/identities.ts";
 import { erasedKeys } from "../../client/erased-keys.ts";
 import { pastEvents } from "../../client/events.js";
 import type { Task, TaskContext, TaskList } from "../parts/hooks.ts";
@@ -98,8 +99,8 @@ async function expiryTasks({ session, patient }: TaskContext): Promise<Task[]> {
     .filter(({ effect, standing, grantee, purposes }) => effect === "permit" && standing === "active" && grantee && purposes?.includes("TREAT"));
   const endingPermits = permits.filter(({ grantee, until, grantedMs }) =>
     endsSoon(until, grantedMs) && !permits.some((other) => other.grantee === grantee && other.until > until));
-  const readers = await Promise.all(endingPermits.map(({ grantee }) => session.state("identity", grantee)));
-  return endingPermits.filter((_, index) => ["institution", "practitioner"].includes(readers[index]?.kind)).map(({ grantee, until }) => ({
+  const readers = await Promise.all(endingPermits.map(({ grantee }) => partyOf(session, grantee)));
+  return endingPermits.filter((_, index) => ["institution", "practitioner"].includes(readers[index]?.kind ?? "")).map(({ grantee, until }) => ({
     page: "sharing", href: `#/sharing/allow/${grantee}/TREAT`, tone: "warning", icon: "hours", title: () => t("home.expiring"),
     detail: () => sentence("home.expiring.detail", { who: name(session, grantee), date: new Date(Number(until) - 1) }),
   }));

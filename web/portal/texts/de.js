@@ -574,6 +574,7 @@ export default {
   "access.source.recovery": "Kontodaten",
   "access.source.audit": "das Zugriffsprotokoll",
   "access.source.consents": "Einwilligungen",
+  "access.source.ledger": "die Liste Ihrer Einträge, Einwilligungen und Zugriffe",
   "access.source.handover": "eine Übergabenotiz",
   "access.source.review": "Einträge, die auf Prüfung warten",
   "access.source.subscription": "eine Benachrichtigung zur Akte",

@@ -574,6 +574,7 @@ export default {
   "access.source.recovery": "account details",
   "access.source.audit": "the access log",
   "access.source.consents": "consents",
+  "access.source.ledger": "the list of your records, consents and readers",
   "access.source.handover": "a handover note",
   "access.source.review": "records that await review",
   "access.source.subscription": "a notification about the chart",

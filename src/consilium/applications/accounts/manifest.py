@@ -9,6 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    listed_ids=("programmes",),
     stores=(
         Store(
             "accounts",

@@ -9,6 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    listed_ids=("programmes",),
     stores=(
         Store("rewards", "Pending transactions, and patients' monthly goals.", schema="database.schema"),
     ),

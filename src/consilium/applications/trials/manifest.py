@@ -16,6 +16,7 @@ APPLICATION = Application(
     hooks="hooks",
     provides=(hooks.DOUBTFUL_VALUES, hooks.TAG_POLICY, hooks.LOSSES),
     portal="portal",
+    listed_ids=("trials",),
     public_events=("trials.invited",),
     routes="routes.declaration",
     demo="demo.story",

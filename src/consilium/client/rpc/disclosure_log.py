@@ -31,6 +31,7 @@ CareKind = Literal["booking", "visit", "admission", "order", "referral"]
 
 CHART: Final = "chart"
 NAME_LOOKUP: Final = "name"
+LEDGER_LOOKUP: Final = "ledger"
 
 _ENTRY: Final = Tag("consilium/disclosure/1")
 _LEAF: Final = Tag("consilium/disclosure-leaf/1")
@@ -140,7 +141,7 @@ class StaffRead(msgspec.Struct, frozen=True):
     Attributes:
         reader: The staff member's id in hexadecimal, or the institution's for a command that used its wallet.
         role: The role in which the reader acted, such as `claims.billing-clerk`, or an empty string for software.
-        source: CHART, NAME_LOOKUP, an application's name, or another part of the gateway, such as `review`.
+        source: CHART, NAME_LOOKUP, LEDGER_LOOKUP, an application's name, or a part of the gateway, such as `review`.
         is_general: Whether it opened general records of the chart. A representative sees only such entries.
         reason: What the reader stated in place of a treatment relationship. Only the patient receives it.
         care: The care that explains the read. It is never stored: the node adds it for those who may see that care.

@@ -10,7 +10,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag
 from consilium.ledger.errors import Refused
 
-GUARDED: Final = frozenset({"events.list", "receipt.get", "state.get"})
+GUARDED: Final = frozenset({"events.list", "receipt.get", "state.get", "transaction.wait"})
 """The RPC methods that require a signed token on a portal listener."""
 
 _TOKEN: Final = Tag("consilium/portal-token/1")
@@ -51,7 +51,8 @@ class PortalClient(RpcClient):
     async def _call_authorised(self, method: str, call: Callable[[dict[str, Any]], Awaitable[_T]]) -> _T:
         if method not in GUARDED:
             return await call({})
-        if not self._sends_token:
+        # The listener of an earlier release accepts no token with a wait.
+        if not self._sends_token or method == "transaction.wait":
             try:
                 return await call({})
             except Refused as refusal:

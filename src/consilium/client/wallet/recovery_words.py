@@ -21,6 +21,7 @@ from typing import Final
 
 from mnemonic import Mnemonic
 
+from consilium.client.parties import party_of
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet.file import (
     ROOT_BYTES,
@@ -29,7 +30,6 @@ from consilium.client.wallet.file import (
 )
 from consilium.client.wallet.generations import GENERATIONS_MAX, Generations
 from consilium.contracts.people.identity import (
-    IDENTITIES,
     KEYS,
     KeyEntry,
 )
@@ -140,8 +140,8 @@ async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
             "identity.key_not_authorised",
             "this recovery phrase belongs to an older wallet, whose key was revoked",
         )
-    raw, _ = await rpc.state(IDENTITIES.key(key_state.identity))
-    role = "" if raw is None else IDENTITIES.decode(raw).kind
+    owner = await party_of(rpc, key_state.identity)
+    role = "" if owner is None else owner.kind
     return Restored(wallet_of(words, label, role).speaking_for(key_state.identity), known=True)
 
 

@@ -19,7 +19,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.referrals.refresh import Refresher
-from consilium.node.portal import listener
+from consilium.node.portal import viewer
 from consilium.node.portal.access import Credentials, visitor_of
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import EVERY_ROLE, empty_network
@@ -145,7 +145,7 @@ async def test_a_referrals_sender_and_the_portal_listener_apply_another_accounts
         )
         return (
             bool((await refresher._peer_scope(south, accounts.own)).permitted),
-            await listener._is_allowed(CertifiedState(care.rpc), is_involved, credentials, accounts.own),
+            await viewer._is_allowed(CertifiedState(care.rpc), is_involved, credentials, accounts.own),
         )
 
     graph = await services.gate.account_graph([accounts.own])

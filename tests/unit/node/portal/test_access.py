@@ -23,6 +23,7 @@ ABOUT_PETRA = (
     records.PATIENTS.key(PETRA.id),
     consent.GRANTS.key(PETRA.id, consent.EVERYBODY),
     b"a" + PETRA.id,
+    identity.IDENTITIES.key(PETRA.id),
 )
 
 
@@ -115,7 +116,7 @@ def test_an_anonymous_caller_can_read_public_entries_and_those_with_random_ids(w
     anonymous, state = credentials(world, None), world.state
     for key in (
         settings.SETTINGS.key(),
-        identity.IDENTITIES.key(PETRA.id),
+        identity.IDENTITIES.key(DORA.id),
         records.RECORDS.key(w.some("record")),
     ):
         assert access.may_read_state(anonymous, key, state)

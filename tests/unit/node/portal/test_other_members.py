@@ -1,99 +1,30 @@
 """North's portal listener shows South and its doctor Dora only what concerns South. West writes a sensitive record."""
 
-from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
-import msgspec
 import pytest
 
-from consilium.client.rpc.results import EventAt
-from consilium.client.rpc.values import Cursor, from_json_value
-from consilium.contracts.access import consent, emergency
+from consilium.contracts.access import accounting, consent, emergency
 from consilium.contracts.kernel import keys
-from consilium.contracts.people import identity, teams
+from consilium.contracts.people import teams
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
-from consilium.node.portal import access
 from consilium.node.portal.listener import Host, portal_methods
-from consilium.node.rpc.dispatch import Caller, Context
 from consilium.runtime.clock import NodeClock
 from consilium.testkit import contracts as kit
-from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST
 from tests.unit.contracts import care
+from tests.unit.node.portal.listener_fixtures import GENERAL, SENSITIVE, Listener, named_in
 
-GENERAL, SENSITIVE = kit.compartment_of(PETRA), kit.compartment_of(PETRA, 1)
 either_visitor = pytest.mark.parametrize("visitor", [DORA, SOUTH], ids=["practitioner", "institution"])
-
-
-class LedgerWithHistory(ContractHarness):
-    history = ()
-
-    def _apply(self, outcome):
-        super()._apply(outcome)
-        self.history = (*self.history, *self.events)
-
-
-class Listener:
-    def __init__(self):
-        self.world = world = LedgerWithHistory().populate()
-        self.api = AsyncMock(genesis=world, events=self._events, state=self._state)
-        self.api.staff_access.return_value = SimpleNamespace(require=lambda operation_class: None)
-        self.subscriber = AsyncMock()
-        self.methods = portal_methods(NodeClock(lambda: world.time_ms), Host(NORTH.id, lambda: world.state))
-        self.pages = []
-        west = identity.require(world.state, WEST.id)
-        author = msgspec.structs.replace(west, roles=sorted([*west.roles, "author"]))
-        world.state.apply([(identity.IDENTITIES.key(WEST.id), codec.encode(author))])
-        self.write(WEST, "addiction", SENSITIVE)
-        self.write(NORTH, "pressure", GENERAL)
-
-    def write(self, author, label, compartment):
-        body = kit.anchoring(label, PETRA, bundle=label)
-        self.world.ok(author, msgspec.structs.replace(body, compartment=compartment))
-
-    @property
-    def rows(self):
-        return [EventAt(Cursor(height, 0), event) for height, event in enumerate(self.world.history, 1)]
-
-    async def _state(self, key):
-        return self.world.state.get(key), 1
-
-    async def _events(self, after, limit, kinds, subject):
-        rows = [row for row in self.rows if row.cursor > after and subject in (None, *row.event.subjects)]
-        self.pages.append([row for row in rows if kinds is None or row.event.kind in kinds][:limit])
-        return self.pages[-1]
-
-    async def call(self, caller, name, **params):
-        world, key, methods = self.world, caller.key, self.methods
-        signature = key.sign(access.token_digest(world.chain_id, key.public, world.time_ms))
-        params["token"] = f"{key.public.hex()}.{world.time_ms}.{signature.hex()}"
-        context = Context(self.api, Caller(False, self.subscriber), methods)
-        return await methods[name].handler(context, from_json_value(params, methods[name].params))
-
-    async def allows(self, caller, name, **params):
-        try:
-            await self.call(caller, name, **params)
-        except Refused as refusal:
-            if refusal.code != "portal.unauthorised":
-                raise
-            return False
-        return True
-
-    async def events(self, caller, subject, **params):
-        page = await self.call(caller, "events.list", subject=subject.id.hex(), **params)
-        return [row.event for row in page.events]
 
 
 @pytest.fixture
 def listener():
     return Listener()
-
-
-def named_in(events):
-    return {bytes(subject) for event in events for subject in event.subjects}
 
 
 @pytest.mark.parametrize("caller", [DORA, SOUTH, APP, PAUL, DAN, NORTH], ids=lambda caller: caller.name)
@@ -209,7 +140,12 @@ async def test_a_custodian_does_not_see_the_reads_and_erasures_that_it_only_atte
         ("erasure.attested", [PETRA.id, kit.some("erasure"), SOUTH.id]),
         ("disclosure.attested", [PAUL.id, SOUTH.id, DORA.id, SOUTH.id]),
     ]
-    listener.world.history = [Event(kind, subjects, bytes(32), 0, 0, b"") for kind, subjects in attestations]
+    release = accounting.RecordsReleased(
+        PAUL.id, 7, SOUTH.id, DORA.id, SOUTH.id, bytes(32), 0, 0, GENERAL, [], 1, 0
+    )
+    listener.world.history = [
+        Event(kind, subjects, bytes(32), 0, 0, codec.encode(release)) for kind, subjects in attestations
+    ]
     assert named_in(await listener.events(visitor, SOUTH)) == {PAUL.id, SOUTH.id, DORA.id}
 
 
@@ -228,10 +164,13 @@ async def test_a_guest_or_relative_sees_the_shared_records_but_no_other_carer(li
     assert len(await listener.events(reader, PETRA, kinds=["consent.granted"])) == 2
 
 
-async def test_the_patient_and_her_representative_see_all_of_her_events(listener):
+async def test_a_representative_sees_the_patients_events_except_those_of_sensitive_records(listener):
     listener.world.ok(PETRA, care.appointing(PAUL))
-    event_count = sum(PETRA.id in event.subjects for event in listener.world.history)
-    assert [len(await listener.events(caller, PETRA)) for caller in (PETRA, PAUL)] == [event_count] * 2
+    own_events = await listener.events(PETRA, PETRA)
+    assert len(own_events) == sum(PETRA.id in event.subjects for event in listener.world.history)
+    about_west = [event for event in own_events if WEST.id in map(bytes, event.subjects)]
+    assert {event.kind for event in about_west} >= {"records.anchored", "records.completed"}
+    assert await listener.events(PAUL, PETRA) == [event for event in own_events if event not in about_west]
 
 
 async def test_a_later_page_does_not_read_the_chart_again(listener):

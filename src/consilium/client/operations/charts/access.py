@@ -1149,7 +1149,16 @@ async def check_author(session: Session, key: bytes, author: bytes) -> None:
     key_entry = await session.state(identities.KEYS, key)
     if key_entry is not None and key_entry.identity == author:
         return
-    signer = None if key_entry is None else await session.state(identities.IDENTITIES, key_entry.identity)
+    try:
+        signer = None if key_entry is None else await session.state(identities.IDENTITIES, key_entry.identity)
+    except Refused as refusal:
+        # A portal listener hides the identity of a patient's representative from her readers.
+        if (
+            refusal.code != "portal.unauthorised"
+            or (await session.identity_of(author)).kind != identities.PATIENT
+        ):
+            raise
+        return
     if signer is not None and (signer.kind, signer.sponsor) == (identities.PRACTITIONER, author):
         return
     # The ledger checked the representative who anchored a patient-supplied record, and the anchor covers the header.

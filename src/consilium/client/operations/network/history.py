@@ -18,7 +18,7 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.content_ids import is_content, is_listing, listing_id
 from consilium.client.continuations import chain_links, standings
 from consilium.client.events import EventCursor, events_of as events_of
-from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
+from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, EventAt, RpcClient
 from consilium.contracts.access import (
     accounting,
     consent,
@@ -38,6 +38,7 @@ from consilium.ledger.state import StateReader
 
 READS_AT_ONCE: Final = 16
 """The maximum number of concurrent requests to a node."""
+BLOCK_EVENTS_PER_PAGE: Final = 256
 
 _WRITE_BASIS_EVENTS: Final = (
     writing.RECORDED.name,
@@ -49,6 +50,20 @@ _WRITE_BASIS_EVENTS: Final = (
 _T = TypeVar("_T")
 _R = TypeVar("_R")
 _W = TypeVar("_W", bound=codec.Wire)
+
+
+async def transaction_events(
+    fetch: Callable[[Cursor, int, None, None], Awaitable[list[EventAt]]], committed: Committed
+) -> list[EventAt]:
+    """Return the events of a committed transaction. `fetch` is a node's `events`, and reads at most one block."""
+    rows: list[EventAt] = []
+    after = Cursor(committed.height, -1)
+    while page := await fetch(after, BLOCK_EVENTS_PER_PAGE, None, None):
+        rows += [row for row in page if row.event.transaction == committed.id]
+        after = page[-1].cursor
+        if after.height > committed.height or (rows and rows[-1].cursor != after):
+            break
+    return rows
 
 
 @dataclass(frozen=True, slots=True)
