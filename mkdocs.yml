@@ -55,6 +55,7 @@ nav:
       - Users: guides/users/
       - Operators:
           - guides/operators/install.md
+          - guides/operators/remote-member.md
           - guides/operators/running.md
           - guides/operators/backup.md
           - guides/operators/upgrading.md

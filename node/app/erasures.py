@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from consilium.appkit import plugins
 from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import records
-from consilium.contracts.records.tombstones import ERASED_PATIENTS
+from consilium.contracts.records.tombstones import ERASED_PATIENTS, Tombstones
 from consilium.database import (
     Database,
+    StoreSchema,
     care_relationships,
     following,
     imaging,
@@ -35,9 +38,20 @@ def apply_erasure(database: Database, chain: ChainStore, institution: bytes, pat
         ends_on_withdrawal = database.config is not None and database.config.database.erase_on_withdrawal
         ends_by_rule = retention_ends(chain, institution, patient, ends_on_withdrawal=ends_on_withdrawal)
         retained_schemas = plugins.retained_schemas(ends_by_rule, chain.tip.time_ms)
-        identity_erasure.apply_erasure(
-            database, plugins.schemas(), institution, patient, tombstones, retained_schemas
-        )
+        erase_except(database, institution, patient, tombstones, retained_schemas)
+
+
+def erase_except(
+    database: Database,
+    institution: bytes,
+    patient: bytes,
+    tombstones: Tombstones,
+    retained_schemas: Collection[StoreSchema],
+) -> None:
+    """Erase a patient from every store except the retained ones. This blocks, and raises Refused `database.*`."""
+    identity_erasure.apply_erasure(
+        database, plugins.schemas(), institution, patient, tombstones, retained_schemas
+    )
 
 
 def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:

@@ -26,6 +26,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.portal.listener import Host, portal_listener, portal_methods
 from consilium.node.portal.lookups import LookupLog, PatientTables
 from consilium.node.portal.pages import Pages
+from consilium.node.portal.remote_members import member_methods
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.documents import DocumentRoutes
 from consilium.node.rpc.institutions import EncryptedCallHandler
@@ -75,6 +76,9 @@ def build_listeners(
         tables = PatientTables(services.institution.database, host.state)
         host = host._replace(graph_of=tables.graph_of, lookups=LookupLog(tables.save_reads))
     portal_rpc_methods = portal_methods(resources.clock, host)
+    portal_rpc_methods |= member_methods(
+        resources.clock, lambda: store.certified_state, services.calls.mailbox
+    )
     encrypted_calls = None
     if wallet is not None:
         encrypted_calls = EncryptedCallHandler(

@@ -13,6 +13,9 @@ const TICKET_BYTES = 16;
 const POINTER = /^consilium:deposit\/([0-9a-f]{32})$/;
 const UNSUPPORTED = new Set(["readings.not_yours", "rpc.unknown_method"]);
 
+/** From this protocol version, a member without a validator can resolve a pointer too. */
+const ANY_MEMBER_VERSION_MIN = 10;
+
 /** A text about the application's object `reference`. It replaces the earlier one, and an empty text deletes that. */
 export interface Deposit {
   application: string;
@@ -26,8 +29,9 @@ export interface Deposit {
 /** Returns the pointer to put into private data, or null if the institution has no node that takes deposits. */
 export async function deposit(session: Session, institution: string, given: Deposit): Promise<string | null> {
   const { application, reference, ticket = sodium.randombytes_buf(TICKET_BYTES), text, untilMs } = given;
-  const { clock, validators } = await session.rpc.call("node.status");
-  if (!validators.some((one: { institution: string }) => one.institution === institution)) return null;
+  const { clock, rules, validators } = await session.rpc.call("node.status");
+  const hasValidator = validators.some((validator: { institution: string }) => validator.institution === institution);
+  if (!hasValidator && !(rules?.in_force?.shared >= ANY_MEMBER_VERSION_MIN)) return null;
   const { value: recipient } = await session.stateAt("identity", institution);
   const askedMs = clock?.time_ms ?? Date.now();
   const fields = [fromHex(session.identity), application, fromHex(reference), ticket, text, BigInt(untilMs)];
@@ -41,7 +45,7 @@ export async function deposit(session: Session, institution: string, given: Depo
       signature: toHex(session.wallet.sign(tagged("consilium/deposit-request/1", request))),
     });
   } catch (error) {
-    if (error instanceof Refused && UNSUPPORTED.has(error.code)) return null;
+    if (error instanceof Refused && (UNSUPPORTED.has(error.code) || (!hasValidator && error.code === "institutions.unreached"))) return null;
     throw error;
   }
   return `consilium:deposit/${toHex(ticket)}`;

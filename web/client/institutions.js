@@ -65,3 +65,16 @@ export async function nodesElsewhere(session, institutions) {
   const found = await nodesOf(session, institutions);
   return [...found.values()].filter((one) => one instanceof Institution);
 }
+
+/**
+ * Returns the ids of the validators' institutions, and of every other active member.
+ * @param {import("./session.js").Session} session @param {{institution: string}[]} validators
+ * @returns {Promise<Set<string>>}
+ */
+export async function allMembers(session, validators) {
+  const members = new Set(validators.map((validator) => validator.institution));
+  const listed = await session.rpc.call("institutions.list").catch((error) => (error.code === "rpc.unknown_method" ? [] : Promise.reject(error)));
+  const others = listed.filter((id) => !members.has(id));
+  const identities = await Promise.all(others.map((id) => session.state("identity", id)));
+  return new Set([...members, ...others.filter((_, index) => identities[index]?.status === "active")]);
+}

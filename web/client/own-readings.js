@@ -6,7 +6,7 @@ import { fromBase64 } from "./base64.js";
 import { decode, encode } from "./codec.js";
 import { foundersOf } from "./enrolment.js";
 import { tagged } from "./hash.js";
-import { nodesOf } from "./institutions.js";
+import { allMembers, nodesOf } from "./institutions.js";
 import { Refused, require } from "./refused.js";
 import { sodium } from "./sodium.js";
 
@@ -23,7 +23,7 @@ export async function ownReadings(session) {
   const { clock, validators } = await session.rpc.call("node.status");
   // The network's time: that of a phone may be wrong by more than a node lets pass.
   const aheadMs = (clock?.time_ms ?? Date.now()) - Date.now();
-  const institutions = new Set([...foundersOf(session.founding), ...validators.map((one) => one.institution)]);
+  const institutions = new Set([...foundersOf(session.founding), ...await allMembers(session, validators)]);
   const nodes = await nodesOf(session, institutions);
   return Promise.all([...nodes].map(async ([institution, node]) => {
     try {

@@ -968,6 +968,8 @@ export default {
   "register.too_many": ["A limit is reached: versions or numbers per trial, trials per number, or approvals per version.", "The message says which limit it is."],
   "register.unknown": ["The trial or the version does not exist.", "Check the number, or search by words with `consilium register find`."],
   "register.unread": ["This version is not published yet, so it cannot be approved without its file.", "Ask the trial's owner for the file and its code, and pass them with `--file` and `--code`."],
+  "remote.disagreement": ["The validators that a remote member asks gave different answers, or too few of them answered.", "Retry. If the error stays, tell the validators' operators, and add a third validator to `listeners`."],
+  "remote.unsupported": ["This needs a copy of the ledger, and the member is remote.", "Ask a member that runs a node. A remote member handles claims, and cannot read or write charts."],
   "replication.bad_factor": ["With two custodians, either one could read alone, or the loss of one would lose the record.", "Propose a replication factor of 3 to 16, or 1 to turn replication off."],
   "representation.bad_period": ["The representative's appointment would end in the past, or last too long.", "Choose an end between now and five years ahead."],
   "representation.bad_representative": ["The patient, applications and guests cannot be representatives, and the managing organisation cannot be a guardian.", "Appoint another person or institution. The managing organisation can be a delegate from protocol version 3."],

@@ -81,7 +81,7 @@ class ReadingsCommitter:
     async def check(self) -> None:
         """Commit a batch of local access log entries to the ledger if one is due, and report the backlog."""
         committed_position, batch = await asyncio.to_thread(self._read_next_batch)
-        self._report_backlog(self._compute_backlog(batch))
+        self._report_backlog(await asyncio.to_thread(self._compute_backlog, batch))
         if not batch or self._backlog.waits_for_rules or not self._is_due(batch):
             return
         hashes = [log_record.entry.hash for log_record in batch]
@@ -90,7 +90,7 @@ class ReadingsCommitter:
         if code == OK:
             _log.info("readings.committed", lines=len(batch))
             _, next_batch = await asyncio.to_thread(self._read_next_batch)
-            self._report_backlog(self._compute_backlog(next_batch))
+            self._report_backlog(await asyncio.to_thread(self._compute_backlog, next_batch))
         else:  # The next check reads the outcome from state.
             _log.warning("readings.not_committed", code=code, lines=len(batch))
 

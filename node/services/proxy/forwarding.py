@@ -5,7 +5,8 @@ their recipient, timing and size and could drop them, but cannot read or change 
 as is usual for observers, a validator forwards the call.
 
 If an institution runs several nodes, its first reachable validator always answers, so that two clients meet at the
-same node.
+same node. The ledger does not say where a member without a validator can be reached, so the validators are asked in
+turn. Each tries its `mailbox` for remote members, and then its observers.
 """
 
 from __future__ import annotations
@@ -23,7 +24,9 @@ from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequests
 from consilium.node.services.proxy.classical_calls import HYBRID, ClassicalCalls
+from consilium.node.services.proxy.mailbox import MEMBERS_MAX, Mailbox
 from consilium.node.services.proxy.peer_messages import CALL_FORMAT, CallAsk
+from consilium.runtime.cache import BoundedCache
 
 KINDS: Final = (Kind.CALL_ASK, Kind.CALL_ANSWER)
 CAPABILITY: Final = "calls"
@@ -73,6 +76,9 @@ class InstitutionCalls:
             CALL_FORMAT, peers, self._answer_peer, total_max=ANSWERED_AT_ONCE, per_peer_max=ASKED_AT_ONCE
         )
         self._pending_by_institution: Counter[bytes] = Counter()
+        self._last_peers: BoundedCache[bytes, bytes] = BoundedCache(MEMBERS_MAX)
+        """The peer through which each member without a validator has last answered."""
+        self.mailbox = Mailbox()
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
         """See `api.CallForwarder`."""
@@ -148,6 +154,8 @@ class InstitutionCalls:
             direct_call = CallAsk(UNSENT, call.institution, call.sealed)
             response = await self._forward(responder, direct_call, ANSWER_S)
             return await self._answer(call.sealed) if response is None and is_own else response
+        if call.far and all(validator.institution != call.institution for validator in self._validators()):
+            return await self._search(call, requesting_peer)
         if requesting_peer is not None:
             return None  # The requesting peer tries other routes itself.
         intermediaries = [
@@ -155,5 +163,26 @@ class InstitutionCalls:
         ]
         for intermediary in random.sample(intermediaries, min(TRIED_MAX, len(intermediaries))):
             if (response := await self._forward(intermediary, call, FAR_S)) is not None:
+                return response
+        return None
+
+    async def _search(self, call: CallAsk, requesting_peer: bytes | None) -> bytes | None:
+        """Return the response of a member without a validator. Only the caller's own node asks other validators."""
+        if (response := await self.mailbox.ask(call.institution, call.sealed, ANSWER_S)) is not None:
+            return response
+        validator_keys = {validator.key for validator in self._validators()}
+        peers = [
+            peer
+            for peer in sorted(self._peers.connected())
+            if self._can_forward_to(peer)
+            and (requesting_peer is None or (peer != requesting_peer and peer not in validator_keys))
+        ]
+        last_peer = self._last_peers.get(call.institution)
+        for peer in sorted(peers, key=lambda peer: peer != last_peer):
+            is_validator = peer in validator_keys
+            peer_call = CallAsk(UNSENT, call.institution, call.sealed, far=is_validator)
+            response = await self._forward(peer, peer_call, FAR_S if is_validator else ANSWER_S)
+            if response is not None:
+                self._last_peers[call.institution] = peer
                 return response
         return None

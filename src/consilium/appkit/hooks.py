@@ -743,6 +743,13 @@ class FindDocumentReviewer(Protocol):
         """Return the reviewer for documents with this name, if any. It raises `Refused` for a doubtful value."""
 
 
+class IsPayer(Protocol):
+    """Hook `is_payer`: tell `doctor` whether an institution pays for care, and so should not hold the ledger."""
+
+    async def __call__(self, database: Database | None, rpc: RpcClient | None, institution: bytes) -> bool:
+        """Return whether it is a payer. `database` is None if it has none, and `rpc` if its node is stopped."""
+
+
 class FindDoubtfulValues(Protocol):
     """Hook `doubtful_values`: tell `doctor` which stored values the application would refuse in a new file."""
 
@@ -812,6 +819,7 @@ GIFT: Final = Hook[GiveMoney]("gift")
 GIVE_BACK: Final = Hook[GiveBack]("give_back")
 ISSUE: Final = Hook[Issue]("issue")
 ISSUER_OF: Final = Hook[FindIssuer]("issuer_of")
+IS_PAYER: Final = Hook[IsPayer]("is_payer")
 LISTED_SERVICES: Final = Hook[FindServices]("listed_services")
 LOSSES: Final = Hook[FindLosses]("losses")
 OPEN_ENCOUNTER: Final = Hook[FindOpenEncounter]("open_encounter")

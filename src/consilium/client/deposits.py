@@ -29,6 +29,8 @@ from consilium.ledger.errors import Refused
 
 PROTOCOL_VERSION_MIN: Final = 5
 """The protocol version from which every recipient's software can resolve a pointer to a deposit."""
+ANY_MEMBER_VERSION_MIN: Final = 10
+"""The protocol version from which a member without a validator can resolve one too."""
 DELETED: Final = "(erased or expired)"
 """What a reader shows in place of a text that no longer exists."""
 
@@ -45,8 +47,8 @@ async def store(session: Session, institution: bytes, deposit: Deposit) -> bool:
     """Store the deposit of the session's patient at an institution. It is idempotent.
 
     Returns:
-        False if the caller must send the text itself, because the session is not that patient's, the institution runs
-        no validator, or the network's protocol version is too old.
+        False if the caller must send the text itself, because the session is not that patient's, the institution has
+        no node that can be reached, or the network's protocol version is too old.
 
     Raises:
         Refused: `erasure.erased`, `letters.full`, or `rpc.*` and `database.*` if the institution is unavailable.
@@ -58,8 +60,10 @@ async def store(session: Session, institution: bytes, deposit: Deposit) -> bool:
         or session.identity != deposit.patient
     ):
         return False
-    node = (await institutions.discover(session.rpc)).get(institution)
-    if node is None or await shared_version(session) < PROTOCOL_VERSION_MIN:
+    has_validator = institution in await institutions.discover(session.rpc)
+    version_min = PROTOCOL_VERSION_MIN if has_validator else ANY_MEMBER_VERSION_MIN
+    node = await institutions.node_of(session.rpc, institution)
+    if node is None or await shared_version(session) < version_min:
         return False
     signing_key, requested_ms = await request_key(session), session.clock_ms
     params = {
@@ -73,7 +77,7 @@ async def store(session: Session, institution: bytes, deposit: Deposit) -> bool:
     try:
         await node.ask("patients.deposit", params, DepositValue)
     except Refused as refusal:
-        if refusal.code not in _UNSUPPORTED:
+        if refusal.code not in _UNSUPPORTED and (has_validator or refusal.code != "rpc.unreachable"):
             raise
         return False
     return True
@@ -87,8 +91,8 @@ async def resolve(session: Session, institution: bytes, text: str) -> str | None
     """
     if (pointer_match := _POINTER.fullmatch(text)) is None:
         return text
-    if (node := (await institutions.discover(session.rpc)).get(institution)) is None:
-        raise Refused("rpc.unreachable", f"institution {institution.hex()} no longer runs a validator")
+    if (node := await institutions.node_of(session.rpc, institution)) is None:
+        raise Refused("rpc.unreachable", f"institution {institution.hex()} is no member")
     reply_key = boxes.new_box_key()
     encrypted_ticket = await _sealed_for(
         session, institution, Ticket(bytes.fromhex(pointer_match[1]), reply_key.public)

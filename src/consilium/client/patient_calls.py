@@ -47,8 +47,8 @@ class PatientChannel:
         cls, session: Session, application: str, institution: bytes, patient: bytes | None = None
     ) -> PatientChannel:
         """Return a channel. `patient` defaults to the session's identity. Raises Refused `institutions.unreached`."""
-        if (node := (await institutions.discover(session.rpc)).get(institution)) is None:
-            raise Refused("institutions.unreached", f"{institution.hex()} runs no validator")
+        if (node := await institutions.node_of(session.rpc, institution)) is None:
+            raise Refused("institutions.unreached", f"{institution.hex()} is no member")
         encryption_key = (await session.identity_of(institution)).encryption_key
         return cls(session, application, institution, patient or session.identity, node, encryption_key)
 

@@ -33,7 +33,7 @@ def own_tls(config: Config) -> ssl.SSLContext | None:
         Refused: `config.invalid_value` if `[gateway] node_ca_file` cannot be read.
     """
     if config.gateway.node:
-        return _node_tls(config)
+        return _tls_with(config, "[gateway] node_ca_file", config.gateway.node_ca_file)
     if not config.rpc.tls_certificate:
         return None
     tls_context = ssl.create_default_context()
@@ -53,14 +53,19 @@ def own_token(config: Config) -> str | None:
         return None
 
 
-def _node_tls(config: Config) -> ssl.SSLContext | None:
-    if not config.gateway.node_ca_file:
+def listeners_tls(config: Config) -> ssl.SSLContext | None:
+    """Return the TLS context for a remote member's validators. Raises Refused `config.invalid_value`."""
+    return _tls_with(config, "[node] listeners_ca_file", config.node.listeners_ca_file)
+
+
+def _tls_with(config: Config, setting: str, ca_file: str) -> ssl.SSLContext | None:
+    if not ca_file:
         return None
-    file = config.folder / config.gateway.node_ca_file
+    file = config.folder / ca_file
     try:
         return ssl.create_default_context(cafile=file)
     except OSError as error:
-        raise Refused("config.invalid_value", f"[gateway] node_ca_file: {file}: {error.strerror}") from None
+        raise Refused("config.invalid_value", f"{setting}: {file}: {error.strerror}") from None
 
 
 def rpc_url(config: Config) -> str:
@@ -84,6 +89,8 @@ def rpc_url(config: Config) -> str:
 
 def _why_unreachable(config: Config) -> str:
     """Explain why a node has no ports file: it is stopped, or starting, which can take minutes."""
+    if config.node.is_remote:
+        return f"the gateway is not running: start it with `consilium gateway start {shlex.quote(str(config.folder))}`"
     for pid, folder in node_processes():
         if folder.resolve() == config.folder:
             return f"the node is starting (process {pid}), and does not respond yet"

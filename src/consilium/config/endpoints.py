@@ -69,6 +69,7 @@ def _urls(config: Config) -> Iterator[tuple[str, str]]:
         yield "s3.endpoint", config.s3.endpoint or _amazon_url(config.s3.region)
     if config.backup.target.startswith("s3://"):
         yield "backup.endpoint", config.backup.endpoint or _amazon_url(config.backup.region)
+    yield from (("node.listeners", url) for url in config.node.listeners)
     yield "gateway.node", config.gateway.node
     yield "gateway.url", config.gateway.url
     yield "notifications.portal_url", config.notifications.portal_url

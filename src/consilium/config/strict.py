@@ -51,6 +51,8 @@ def node_problems(config: Config) -> list[str]:
             'Replace "*" in [rpc] hosts with the node\'s names, because it lets any web page that is open on this '
             "machine call the RPC."
         )
+    if not all(map(_is_protected, config.node.listeners)):
+        problems.append("Use https addresses in [node] listeners, because the calls name patients.")
     # An observer without an institution has no staff, and can download all of its data again.
     if _has_institution(config):
         problems += _role_problems(config)

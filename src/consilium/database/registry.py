@@ -41,6 +41,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.oversight.access_tables",
     "consilium.database.staff_reads",
     "consilium.database.new_staff",
+    "consilium.database.watched_patients",
     "consilium.database.care_plans",
     "consilium.database.care_relationships",
     "consilium.database.following",

@@ -2156,6 +2156,14 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The mandate has already been withdrawn.",
             "Nothing to do.",
         ),
+        "remote.disagreement": _entry(
+            "The validators that a remote member asks gave different answers, or too few of them answered.",
+            "Retry. If the error stays, tell the validators' operators, and add a third validator to `listeners`.",
+        ),
+        "remote.unsupported": _entry(
+            "This needs a copy of the ledger, and the member is remote.",
+            "Ask a member that runs a node. A remote member handles claims, and cannot read or write charts.",
+        ),
         "replication.bad_factor": _entry(
             "With two custodians, either one could read alone, or the loss of one would lose the record.",
             "Propose a replication factor of 3 to 16, or 1 to turn replication off.",

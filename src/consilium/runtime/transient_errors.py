@@ -61,6 +61,7 @@ NATURES: Final[dict[str, Nature]] = {
         quota="member_full",
         receiving="cannot_record full stuck",
         recovery="unconfirmed",
+        remote="disagreement",
         rpc="behind busy no_quorum shutting_down slow_subscriber timeout unreachable",
         smart="suspended",
         store="full io_error locked no_memory no_rights read_only too_many_files",

@@ -5,7 +5,7 @@ import { fromBase64 } from "../../client/base64.js";
 import { openSealed } from "../../client/boxes.js";
 import { decode, encode } from "../../client/codec.js";
 import { tagged } from "../../client/hash.js";
-import { nodesOf } from "../../client/institutions.js";
+import { allMembers, nodesOf } from "../../client/institutions.js";
 import { checkSigned, committedAt } from "../../client/own-readings.js";
 import { Refused } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
@@ -186,7 +186,7 @@ const isLookup = (one: Partial<Lookup> | null): boolean =>
 async function collect<T>(draft: Asker, part: Part, ask: (member: Member) => Promise<T[]>): Promise<T[]> {
   const { clock, validators } = await draft.session.rpc.call("node.status");
   const aheadMs = (clock?.time_ms ?? Date.now()) - Date.now();
-  const nodes = await nodesOf(draft.session, new Set<string>(validators.map((one: { institution: string }) => one.institution)));
+  const nodes = await nodesOf(draft.session, await allMembers(draft.session, validators));
   const answers = await Promise.all([...nodes].map(([institution, node]) => ask({ institution, node, aheadMs }).catch((error): T[] => {
     if (error.code !== NO_LOG && error.code !== NO_DIRECTORY) draft.omit(part, institution, error instanceof Malformed ? new Refused("codec.malformed", error.message) : error);
     return [];

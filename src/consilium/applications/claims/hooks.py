@@ -12,13 +12,18 @@ from consilium.applications.claims.model.documents import Line
 from consilium.applications.claims.model.drafts import Code, Visit
 from consilium.applications.claims.model.plan_terms import Plan
 from consilium.applications.claims.workflows.lost_claims import missing_submissions
-from consilium.applications.claims.workflows.published_plans import Plans, doubtful_plans
+from consilium.applications.claims.workflows.published_plans import (
+    Plans,
+    doubtful_plans,
+    published_plan_files,
+)
 from consilium.client import RpcClient, Session
 from consilium.ledger.api import StateReader
 
 if TYPE_CHECKING:
     from consilium.database import CommittedOperation, Database, DatabaseTransaction
 
+EXAMINED_COVERAGES_MAX: Final = 1_000
 CLAIM_ADVICE: Final = (
     "Run `consilium claims list`, which fetches it from the nodes. If it stays missing, its member card was lost too: "
     "submit the claim again with the card. That brings back the same claim, and bills nothing twice."
@@ -77,6 +82,23 @@ def losses(
 async def doubtful_values(database: Database | None, rpc: RpcClient | None, institution: bytes) -> list[str]:
     """Name the doubtful values in the institution's published benefit plans."""
     return [] if rpc is None else await doubtful_plans(rpc, institution)
+
+
+@hooks.IS_PAYER.implement
+async def is_payer(database: Database | None, rpc: RpcClient | None, institution: bytes) -> bool:
+    """Return whether the institution has published a benefit plan, or has issued one of its first coverages."""
+    from consilium.applications.claims.database.schema import SCHEMA
+    from consilium.applications.claims.database.tables import ClaimsTables
+
+    def has_issued_coverage(database: Database) -> bool:
+        database.prepare(SCHEMA)
+        with database.read() as transaction:
+            covers = ClaimsTables(transaction).all_covers(EXAMINED_COVERAGES_MAX)
+        return any(cover.view.payer == institution for cover in covers)
+
+    if database is not None and await database.query(has_issued_coverage, database):
+        return True
+    return rpc is not None and bool([plan async for plan in published_plan_files(rpc, institution)])
 
 
 @hooks.ESTIMATE.implement

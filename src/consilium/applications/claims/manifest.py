@@ -13,7 +13,7 @@ APPLICATION = Application(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
     hooks="hooks",
-    provides=(hooks.DOUBTFUL_VALUES, hooks.ENCOUNTER_RECEIVER, hooks.ESTIMATE, hooks.LOSSES),
+    provides=(hooks.DOUBTFUL_VALUES, hooks.ENCOUNTER_RECEIVER, hooks.ESTIMATE, hooks.IS_PAYER, hooks.LOSSES),
     uses=(hooks.CURRENCY, hooks.ISSUE, hooks.PAYMENTS),
     routes="routes",
     patient_calls="workflows.calls",

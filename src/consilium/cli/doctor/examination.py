@@ -14,6 +14,7 @@ from consilium.cli.doctor import (
     own_files,
     pilot,
     records,
+    remote,
     signing_keys,
     staff,
     strict_mode,
@@ -38,9 +39,16 @@ MODULES = (
     strict_mode,
     confidentiality,
     signing_keys,
+    remote,
     pilot,
 )
 """The modules that define the checks."""
+NODE_CHECKS = (
+    *(network.address, network.peers, network.programs, network.components, own_files.start),
+    *(host_checks.duplicate_key, host_checks.ports, continuity.history, continuity.archives),
+    *(continuity.recovery, records.replication, records.shares, records.encryption),
+)
+"""The checks that do not apply to a remote member."""
 NOT_A_NODE_CODES = ("cli.bad_value", "config.missing")
 """The error codes which mean that the folder is not a node's."""
 
@@ -55,6 +63,8 @@ def examine(node: ExaminedNode) -> list[Finding]:
     for check in CHECKS:
         if failed_checks & {*check.after}:
             failed_checks.add(check.function)  # a skipped check also blocks the checks that depend on it
+            continue
+        if check.function in NODE_CHECKS and node.config.node.is_remote:
             continue
         check_findings: list[Finding] = []
         try:

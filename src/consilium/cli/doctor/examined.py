@@ -76,7 +76,10 @@ class ExaminedNode:
         """The node's status, or None if it does not respond or another node responds on its port."""
         with contextlib.suppress(Refused):
             node_status = asyncio.run(self._fetch_status())
-            return node_status if node_status.get("node_id") == self.key.public.hex() else None
+            own_id = self.key.public
+            if self.config.node.is_remote:
+                own_id = read_card(self.config.folder / CARD_FILE).institution
+            return node_status if node_status.get("node_id") == own_id.hex() else None
         return None
 
     @cached_property
@@ -95,7 +98,7 @@ class ExaminedNode:
         voters = [bytes.fromhex(validator["institution"]) for validator in self.status["validators"]]
 
         async def read() -> Authority | None:
-            async with self._client() as rpc:
+            async with self.client() as rpc:
                 return await read_authority(rpc, institution, voters)
 
         with contextlib.suppress(Refused):
@@ -132,7 +135,7 @@ class ExaminedNode:
             return peers
 
         async def read_removed_keys() -> list[bytes]:
-            async with self._client() as rpc:
+            async with self.client() as rpc:
                 return await CertifiedState(rpc).judge(
                     lambda state: [key for key in unlisted_keys if RETIRED.get(state, newest_key(state, key))]
                 )
@@ -170,9 +173,10 @@ class ExaminedNode:
         return asyncio.run(machine.call(self.key, self.genesis.chain_id, peers_to_probe, machine.clock_ms))
 
     async def _fetch_status(self) -> dict[str, Any]:
-        async with self._client() as rpc:
+        async with self.client() as rpc:
             return await rpc.status()
 
-    def _client(self) -> RpcClient:
+    def client(self) -> RpcClient:
+        """Return a client for the node, with its token."""
         config = self.config
         return RpcClient(rpc_url(config), own_token(config), timeout_s=STATUS_TIMEOUT_S, tls=own_tls(config))

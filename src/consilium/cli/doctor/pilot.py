@@ -15,6 +15,7 @@ from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, owners, secrets
 from consilium.cli.doctor.registrations import Registrations
+from consilium.cli.doctor.remote import is_payer_with_ledger
 from consilium.cli.member.presets import CONSOLE_VOTER, PILOT_FOUNDERS_MIN, PILOT_VERSIONS
 from consilium.cli.member.record import read_record
 from consilium.config import backup_status
@@ -58,9 +59,16 @@ def member_file(node: ExaminedNode) -> Iterator[Finding]:
 
 @check(after=(configuration, owners, secrets))
 def pilot_requirements(node: ExaminedNode) -> Iterator[Finding]:
-    """A pilot's member has an audit log, TLS to other machines, backups on another disk, and no excluded feature."""
+    """A pilot's member has an audit log, TLS to other machines, backups on another disk, and no excluded feature.
+    If it is a payer, it has no copy of the ledger.
+    """
     if _is_pilot(node):
         yield from (Finding("config.pilot", gap.instruction) for gap in gaps(node) if gap.is_refused)
+        if is_payer_with_ledger(node):
+            yield Finding(
+                "config.pilot",
+                'Set ledger = "remote", because a payer with a copy of the ledger sees who treats whom.',
+            )
 
 
 def warnings(node: ExaminedNode) -> list[str]:
@@ -128,7 +136,7 @@ def _registration_gaps(node: ExaminedNode, registrations: Registrations | None) 
             "Provide the wallet's passphrase, because the drug table, roles and clients could not be checked."
         )
         return
-    if not registrations.has_drug_table:
+    if not registrations.has_drug_table and not node.config.node.is_remote:
         yield Gap("Load a drug table with `consilium terminology load`, because prescribing needs one.")
     gateway = node.config.gateway
     if gateway.audit_log and not (gateway.privacy_officers or "privacy-officer" in registrations.given_roles):
@@ -143,7 +151,7 @@ def _registration_gaps(node: ExaminedNode, registrations: Registrations | None) 
 
 
 def _network_gaps(node: ExaminedNode) -> Iterator[Gap]:
-    if (status := node.status) is None:
+    if (status := node.status) is None or "rules" not in status:
         yield Gap("Start the node, because the network's applications and members could not be checked.")
         return
     versions = status["rules"]["in_force"]

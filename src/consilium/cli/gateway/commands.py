@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -18,7 +19,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.cli.context import known_peers
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import institution_targets
-from consilium.cli.context.nodes import ask_passphrase, target
+from consilium.cli.context.nodes import ask_passphrase, node_config, target
 from consilium.cli.gateway import clients, connector, folder, roles, staff
 from consilium.cli.gateway.database import database_of
 from consilium.config.institution_wallet import InstitutionWallet
@@ -79,31 +80,36 @@ def start(
         from consilium.gateway.app.endpoint_process import run_in_foreground
         from consilium.gateway.app.sidecar import SidecarConfig
 
-    node_target = target(str(node))
-    if node_target.config is None:
+    def print_fields(fields: dict[str, Any]) -> None:
+        report.answer(Answer(fields, "\n".join(f"{name}: {value}" for name, value in fields.items())))
+
+    config = node_config(node) if node.is_dir() else target(str(node)).config
+    if config is None:
         raise Refused(
             "cli.bad_value",
             f"{node}: give the node's folder instead, because this command needs the institution's wallet",
         )
-    enforce_hybrid_tls(node_target.config)
-    gateway_section = replace(
-        node_target.config.gateway, workers=workers or node_target.config.gateway.workers
-    )
-    sidecar_config = SidecarConfig(
-        replace(node_target.config, gateway=gateway_section),
-        ceremony.read_genesis(node_target.config.genesis_path),
-        InstitutionWallet.of(node_target.config, prompt=partial(ask_passphrase, node_target.config)),
-        node_target,
-        custodian_targets(custodian),
-        institution_targets(None, node_target),
-        {known_name.id: known_name.name for known_name in known_peers.of_folder(node_target.config)[0]},
-    )
+    enforce_hybrid_tls(config)
+    with ExitStack() as stack:
+        node_target = None if config.node.is_remote else target(str(node))
+        genesis = ceremony.read_genesis(config.genesis_path)
+        wallet = InstitutionWallet.of(config, prompt=partial(ask_passphrase, config))
+        if node_target is None:
+            from consilium.node.remote.process import serving_in_thread
 
-    def print_fields(fields: dict[str, Any]) -> None:
-        report.answer(Answer(fields, "\n".join(f"{name}: {value}" for name, value in fields.items())))
-
-    tune_garbage_collector()
-    run_in_foreground(sidecar_config, practitioner, print_fields, stop_on_eof=stop_on_eof)
+            stack.enter_context(serving_in_thread(config, wallet))
+            node_target = target(str(node))
+        sidecar_config = SidecarConfig(
+            replace(config, gateway=replace(config.gateway, workers=workers or config.gateway.workers)),
+            genesis,
+            wallet,
+            node_target,
+            custodian_targets(custodian),
+            institution_targets(None, node_target),
+            {known_name.id: known_name.name for known_name in known_peers.of_folder(config)[0]},
+        )
+        tune_garbage_collector()
+        run_in_foreground(sidecar_config, practitioner, print_fields, stop_on_eof=stop_on_eof)
 
 
 @app.command("replace-key", epilog=example("consilium gateway replace-key --node demo/node-1"))

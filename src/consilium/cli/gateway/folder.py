@@ -129,6 +129,8 @@ def write_folder(
 def _require_shareable(config: Config) -> None:
     if config.gateway.node:
         raise Refused("cli.bad_value", f"{config.folder} is a gateway's folder; name the node's folder")
+    if config.node.is_remote:
+        raise Refused("remote.unsupported", "a remote member has one gateway, which runs from its own folder")
     if not config.database.url:
         raise Refused(
             "config.invalid_value",

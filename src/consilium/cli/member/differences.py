@@ -16,6 +16,7 @@ from consilium.cli.member.steps import (
     gateways,
     keys,
     network,
+    remote,
     staff,
     tables,
     tag_key,
@@ -58,6 +59,7 @@ def _run_steps(member: Member, outcome: Outcome, *, is_dry: bool, prunes: bool) 
         run = Run(member, outcome, stack, is_dry=is_dry, prunes=prunes)
         network.refuse_second_identity(run, network_files)
         folder.create_folder(run)
+        remote.delete_ledger(run)
         folder.update_settings(run)
         folder.update_applications(run)
         folder.update_card(run)

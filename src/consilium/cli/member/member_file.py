@@ -10,7 +10,7 @@ import ssl
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -44,6 +44,8 @@ from consilium.runtime.net.key_exchange import offers_hybrid
 Settings = dict[str, dict[str, Any]]
 """The values of `consilium.toml` by section and key."""
 
+UNUSED_ADDRESS: Final = "localhost:7100"
+"""The address on the card of a remote member, which nobody dials."""
 PATH_KEYS: Final = frozenset(
     {
         "data_dir",
@@ -150,7 +152,13 @@ class MemberDocument(Table, frozen=True):
     """A member of a Consilium network. The file may also have every section of consilium.toml."""
 
     name: Annotated[str, Meta(min_length=1, max_length=64, description="The institution's name.")]
-    address: Annotated[str, Meta(description="The host and port at which other nodes reach this one.")]
+    address: Annotated[str, Meta(description="The host and port at which other nodes reach this one.")] = ""
+    ledger: Annotated[
+        Literal["local", "remote"], Meta(description="A remote member has no node and no copy of the ledger.")
+    ] = "local"
+    listeners: Annotated[
+        list[str], Meta(description="For a remote member, the portal listeners of at least two validators.")
+    ] = []
     folder: Annotated[str, Meta(description="The node's folder. All paths start at this file's.")] = "node"
     preset: Annotated[presets.Preset, Meta(description="A set of defaults and checks.")] = ""
     tables: Annotated[list[str | TableEntry], Meta(description="Drug tables, value sets and rules.")] = []
@@ -206,6 +214,7 @@ def read_member(
     file = read_toml(path, FILE_BYTES_MAX)
     _refuse_passwords(file)
     document = _convert_document(file)
+    document = _with_checked_location(file, document)
     ceremony.check_address(document.address)
     offline = document.keys.offline
     if offline and not 0 < duration(offline.lifetime) <= LIFETIME_MS_MAX:
@@ -275,6 +284,19 @@ def _pilot_problems(member: Member) -> list[str]:
     ]
 
 
+def _with_checked_location(file: TomlFile, document: MemberDocument) -> MemberDocument:
+    """Check the keys that say where the ledger is, and give a remote member the address that its card needs."""
+    if document.ledger == "local":
+        if document.listeners:
+            raise invalid(file, "listeners", 'only a member with ledger = "remote" uses listeners')
+        if not document.address:
+            raise invalid(file, "address", "expected the host and port at which other nodes reach this one")
+        return document
+    if document.network.founders or document.network.invitation or document.gateways:
+        raise invalid(file, "ledger", "a remote member joins with [network] genesis, and has no [gateways]")
+    return msgspec.structs.replace(document, address=document.address or UNUSED_ADDRESS)
+
+
 def _convert_document(file: TomlFile) -> MemberDocument:
     own_keys = {key: value for key, value in file.document.items() if key not in SECTIONS}
     # The decoder's errors omit the names of entries, so each one is checked alone first.
@@ -288,6 +310,8 @@ def _settings(file: TomlFile, document: MemberDocument, folder: Path) -> Setting
     given = {name: table for name, table in file.document.items() if name in SECTIONS}
     defaults = presets.PILOT_SETTINGS if document.preset else {}
     settings: Settings = {"node": {"name": document.name}}
+    if document.ledger == "remote":
+        settings["node"] |= {"role": "remote", "listeners": document.listeners}
     for section in SECTIONS:
         if not isinstance(table := given.get(section, {}), dict):
             raise invalid(file, section, f"expected a table, [{section}]")

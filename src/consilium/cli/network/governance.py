@@ -86,13 +86,14 @@ def apply(
 ) -> Answer:
     """Sign an institution's application to join an existing network. A member must then propose it.
 
-    For `--add-validator`, the members also need the node's card.json.
+    A remote member applies for no role by default. For `--add-validator`, the members also need the node's card.json.
     """
     config = node_config(folder)
     require_free(out)
     chain_id = ceremony.read_genesis(config.genesis_path).chain_id
     wallet = wallet_of(config)
-    role_names = _role_names(roles) if roles else sorted(terms.ROLES)
+    default_roles = [] if config.node.is_remote else sorted(terms.ROLES)
+    role_names = _role_names(roles) if roles else default_roles
     admission = governance.admission(chain_id, wallet, role_names)
     write_json(
         out,

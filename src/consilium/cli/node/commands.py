@@ -245,6 +245,8 @@ def start(
         from consilium.node.app.process import run_in_foreground
 
     config = node_config(folder)
+    if config.node.is_remote:
+        raise Refused("remote.unsupported", f"{folder} has no node; run `consilium gateway start` instead")
     enforce_hybrid_tls(config)
     tune_garbage_collector()
     run_in_foreground(config, stop_on_eof=stop_on_eof)

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.proxy import ProxyClient
+from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.people import identity as identities
 from consilium.ledger.errors import Refused
 
@@ -45,6 +46,27 @@ async def discover(rpc: RpcClient, role: identities.Role | None = None) -> dict[
         is_direct = institution == own_institution and len(rpc.urls) == 1
         clients[institution] = rpc if is_direct else ProxyClient(rpc, institution, identity.encryption_key)
     return clients
+
+
+async def all_members(rpc: RpcClient) -> dict[bytes, RpcClient]:
+    """Return the clients of `discover`, followed by one for each active member that runs no validator."""
+    clients = await discover(rpc)
+    others = [institution for institution in await institutions_of(rpc) if institution not in clients]
+    raw_identities = await rpc.states([identities.IDENTITIES.key(institution) for institution in others])
+    for institution, raw in zip(others, raw_identities, strict=True):
+        if raw is not None and (identity := identities.IDENTITIES.decode(raw)).status == "active":
+            clients[institution] = ProxyClient(rpc, institution, identity.encryption_key)
+    return clients
+
+
+async def node_of(rpc: RpcClient, institution: bytes) -> RpcClient | None:
+    """Return a client for one member, whether or not it runs a validator, or None if it is no member."""
+    if (client := (await discover(rpc)).get(institution)) is not None:
+        return client
+    raw, _ = await rpc.state(identities.IDENTITIES.key(institution))
+    if raw is None or (identity := identities.IDENTITIES.decode(raw)).kind != identities.INSTITUTION:
+        return None
+    return ProxyClient(rpc, institution, identity.encryption_key)
 
 
 async def all_nodes(rpc: RpcClient) -> list[RpcClient]:

@@ -19,6 +19,8 @@ from consilium.config.sections.values import (
 )
 
 PEERS_MAX: Final = 256
+LISTENERS_MIN: Final = 2
+LISTENERS_MAX: Final = 8
 
 
 class Peer(Section, frozen=True):
@@ -49,9 +51,26 @@ class NodeSection(Section, frozen=True):
         str, Meta(min_length=1, max_length=64, description="The display name in logs and status output.")
     ] = "node"
     role: Annotated[
-        Literal["validator", "observer"],
-        Meta(description="A validator votes. An observer follows the chain and serves requests."),
+        Literal["validator", "observer", "remote"],
+        Meta(
+            description="A validator votes. An observer follows the chain and serves requests. A remote member has "
+            "no copy of the ledger, and runs only a gateway (docs/guides/operators/remote-member.md)."
+        ),
     ] = "validator"
+    listeners: Annotated[
+        list[Annotated[str, Meta(max_length=300, pattern="^https?://[^/@?#]+/?$")]],
+        Meta(
+            max_length=LISTENERS_MAX,
+            description="For a remote member, the URLs of the portal listeners of at least two validators.",
+        ),
+    ] = []
+    listeners_ca_file: Annotated[
+        str, Meta(description="The PEM certificates that verify those listeners. Empty: the public ones.")
+    ] = ""
+    erasure_check_s: Annotated[
+        int,
+        Meta(ge=1, le=86_400, description="How often a remote member asks whether its patients are erased."),
+    ] = 600
     data_dir: Annotated[
         Text, Meta(description="The folder for the chain, vote log, vault and ports.json.")
     ] = "data"
@@ -99,6 +118,13 @@ class NodeSection(Section, frozen=True):
 
     def __post_init__(self) -> None:
         time_zone_of(self.time_zone)
+        if self.is_remote and len({url.rstrip("/").lower() for url in self.listeners}) < LISTENERS_MIN:
+            raise ValueError("a remote member needs the listeners of at least two validators")
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether the member works without a copy of the ledger."""
+        return self.role == "remote"
 
 
 class P2pSection(Section, frozen=True):

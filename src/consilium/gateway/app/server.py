@@ -409,6 +409,9 @@ async def serve(
     dicomweb = await asyncio.to_thread(
         DicomWeb, services, token_resolver, smart, charts, contents, content_reader, settings.viewer_url
     )
+    workspace = (
+        StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else ()
+    )
     routes = routes_of(
         token_resolver,
         stores.charts,
@@ -420,7 +423,7 @@ async def serve(
                 token_resolver, stores.proposals, stores.writer, accountings, stores.shared_accountings
             )
         ),
-        StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
+        workspace,
         desks.routes(
             smart.at_portal,
             session,
@@ -466,6 +469,10 @@ async def serve(
         institutions=Institutions(hospital.names, session.identity),
         applications=applications,
     )
+    is_remote = database.config is not None and database.config.node.is_remote
+    if is_remote:  # A remote member could queue a write to a chart, but never record it.
+        kept_routes = [*applications.routes, *workspace, *(smart.routes if smart else ())]
+        routes = [route for route in routes if route.method == "GET" or route in kept_routes]
     listeners: list[HttpListenerPort] = []
 
     def mark_active(protocol: object) -> None:
@@ -514,7 +521,10 @@ async def serve(
     )
     if runs_jobs:
         job_runner.add(
-            Periodic("audit.retention", EXPIRY_INTERVAL_S, audit_log.sweep),
+            Periodic("audit.retention", EXPIRY_INTERVAL_S, audit_log.sweep), *applications.jobs(context.url)
+        )
+    if runs_jobs and not is_remote:
+        job_runner.add(
             Periodic(filed_entries.JOB, filed_entries.POLL_INTERVAL_S, release_filed),
             *care_plans.jobs,
             Periodic(DUPLICATES_JOB, DUPLICATES_INTERVAL_S, backfill.find_duplicates),
@@ -525,7 +535,6 @@ async def serve(
             *await asyncio.to_thread(category_jobs, session, journal, contents),
             *(inbox.jobs() if inbox else ()),
             QueuedNotices(session, journal, previews, quorum, inbox.wake if inbox else None).job,
-            *applications.jobs(context.url),
         )
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()

@@ -24,6 +24,7 @@ from consilium.client.linking.blocks import Extent, blocked_extent
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.linking.person import AccountGraph
 from consilium.client.pending_restrictions import EnforcedRestrictions, RestrictionCache, binds
+from consilium.client.rpc import remote_members
 from consilium.client.session import Session
 from consilium.contracts.access.consent import EVERYBODY, GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments, has_personal_denials
@@ -231,6 +232,8 @@ class LedgerLimits:
 
     async def _look_up_patients(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[Limit]:
         reader = requester.session.identity
+        if (config := self._database and self._database.config) and config.node.is_remote:
+            return await self._ask_validators(requester, patients)
         keys = [
             key
             for patient in patients
@@ -255,6 +258,26 @@ class LedgerLimits:
                 rule = partial(self._add_other_blocks, limit, graph, requester, patient, time_ms)
                 limit = await judge_in_rounds(self._rpc.states, rule, entries)
             limits.append(limit)
+        return limits
+
+    async def _ask_validators(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[Limit]:
+        """Look up the limits at a remote member, which may not read the patients' consents."""
+        graph = await self.people.graph(patients)
+        accounts_by_patient = {patient: [patient, *graph.other_accounts(patient)] for patient in patients}
+        extents = await remote_members.blocks(
+            self._rpc,
+            requester.session.identity,
+            requester.purpose,
+            list({account for accounts in accounts_by_patient.values() for account in accounts}),
+        )
+        erasures = await self._institution.states(tombstones.ERASED_PATIENTS, patients)
+        limits = []
+        for patient, erasure in zip(patients, erasures, strict=True):
+            extent = Extent(max(extents[account] for account in accounts_by_patient[patient]))
+            if erasure is not None:
+                limits.append(Limit("erasure.erased"))
+            else:
+                limits.append(Limit(is_general_denied=extent == Extent.ALL, merged_block=extent))
         return limits
 
     def _add_other_blocks(

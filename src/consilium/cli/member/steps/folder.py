@@ -41,7 +41,7 @@ NEVER_RESET: Final = (
     *KEY_LOCATIONS,
     *DATA_LOCATIONS,
     *OWN_STEPS,
-    *("node.role", "p2p.host", "p2p.port", "rpc.host", "rpc.port", "s3."),
+    *("node.role", "node.listeners", "p2p.host", "p2p.port", "rpc.host", "rpc.port", "s3."),
     *DATABASE_LOCATION,
 )
 """The beginnings of the settings that stay if the file omits them, because the node could not work without them."""
@@ -99,7 +99,11 @@ def _make_keys(run: Run) -> None:
 def update_card(run: Run) -> None:
     """Sign the node's card again if its address has changed."""
     address = run.member.document.address
-    if not run.exists or (card := ceremony.read_card(run.folder / CARD_FILE)).address == address:
+    if (
+        run.member.config.node.is_remote
+        or not run.exists
+        or (card := ceremony.read_card(run.folder / CARD_FILE)).address == address
+    ):
         return
     if run.wallet.signing.public != card.key:
         run.outcome.notes.append(

@@ -172,6 +172,11 @@ def connect(run: Run) -> None:
     stopped_text = (
         f"Start the node's service or `{start_command}`, and apply the file again for staff and keys."
     )
+    if run.member.config.node.is_remote:
+        start_command = shlex.join(["consilium", "gateway", "start", str(run.folder)])
+        stopped_text = (
+            f"Start the gateway with `{start_command}`, and apply the file again for staff and keys."
+        )
     if not run.has_joined:
         return run.wait("node", stopped_text)
     try:

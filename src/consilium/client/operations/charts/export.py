@@ -444,7 +444,7 @@ class _Exporter:
 
     async def _local_reads(self) -> list[object]:
         local_reads: list[object] = []
-        for institution, node in (await institutions.discover(self._session.rpc)).items():
+        for institution, node in (await institutions.all_members(self._session.rpc)).items():
             try:
                 local_reads += map(_with_proof, await own_records.readings_of(self._session, node))
             except Refused as refusal:

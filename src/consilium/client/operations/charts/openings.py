@@ -150,7 +150,7 @@ def merge(
 
 
 async def _own_readings(session: Session) -> tuple[list[Reading], dict[bytes, Refused]]:
-    nodes = await institutions.discover(session.rpc)
+    nodes = await institutions.all_members(session.rpc)
     errors: dict[bytes, Refused] = {}
 
     async def ask(institution: bytes) -> list[Reading]:

@@ -83,8 +83,8 @@ class Collected(Generic[_T]):
 async def log_disclosure(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> bool:
     """Log a disclosure of patients' data at the node of the session's institution, before the data leaves.
 
-    This is idempotent. It does nothing if the institution has no log that patients could reach, because it runs no
-    validator, or one of an earlier release.
+    This is idempotent. It does nothing if the institution has no log, because it has no node of its own, or one of an
+    earlier release.
 
     Args:
         disclosure: The recipient, the purpose, and the object that contains the data.
@@ -96,7 +96,8 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
     Raises:
         Refused: `rpc.*` or `database.*` if the log is unavailable, `readings.*`, `consent.unknown_purpose`.
     """
-    node = (await institutions.discover(session.rpc)).get(session.identity)
+    validators = await institutions.discover(session.rpc)
+    node = validators.get(session.identity) or await institutions.node_of(session.rpc, session.identity)
     if node is None:
         return False
     signing_key, distinct_patients = session.wallet.signing, sorted(set(patients))
@@ -114,7 +115,8 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
         try:
             await node.ask("disclosures.log", params, LoggedValue)
         except Refused as refusal:
-            if refusal.code not in (NO_LOG, "rpc.unknown_method"):
+            has_no_node = refusal.code == "rpc.unreachable" and session.identity not in validators
+            if refusal.code not in (NO_LOG, "rpc.unknown_method") and not has_no_node:
                 raise
             return False
     return True
@@ -289,7 +291,7 @@ async def _collect(
     selector: bytes | None = None,
     patient: bytes | None = None,
 ) -> Collected[_T]:
-    nodes = await institutions.discover(session.rpc)
+    nodes = await institutions.all_members(session.rpc)
     responses: Collected[_T] = Collected({}, {})
 
     async def ask(institution: bytes) -> list[_T] | Refused:

@@ -109,8 +109,24 @@ async def test_an_observer_forwards_a_call_through_a_validator(nets: Any) -> Non
     net = nets(OBSERVED, 2)
     assert await net.ask(2, 1) == b"call\x01"
     assert await net.ask(2, 2) == b"call\x02"
+
+
+async def test_a_call_reaches_an_observer_through_the_validator_that_it_follows(nets: Any) -> None:
+    net = nets(OBSERVED, 2)
+    assert [await net.ask(number, 2) for number in (0, 1)] == [b"call\x02"] * 2
+
+
+async def test_a_call_reaches_a_remote_member_at_whichever_validator_it_waits(nets: Any) -> None:
+    net, member = nets(MESH, 4), institution(9)
+    mailbox = net.nodes[3].mailbox
+    fetching = asyncio.create_task(mailbox.fetch(member))
+    asking = asyncio.create_task(net.ask(0, 9))
+    ((call_id, sealed),) = (await fetching).items()
+    mailbox.answer(institution(8), call_id, b"from another member")
+    mailbox.answer(member, call_id, sealed + b" answered")
+    assert await asking == b"call answered"
     with pytest.raises(Refused, match=r"institutions\.unreached"):
-        await net.ask(1, 2)  # nobody says whose node an observer is
+        await net.ask(0, 9)  # The member has stopped fetching its calls.
 
 
 async def test_the_same_node_of_an_institution_answers_calls_from_every_node(nets: Any) -> None:

@@ -1,0 +1,180 @@
+"""An insurer without a copy of the ledger pays a claim, loses a validator, erases a patient and restores a backup."""
+
+import asyncio
+import json
+import shutil
+
+import pytest
+
+from consilium import sdk
+from consilium.applications.claims.tests.draft_fixtures import finish_encounter
+from consilium.applications.claims.tests.gateways import APP, ok
+from consilium.applications.claims.tests.routes_fhir_fixtures import SUBMIT, claim, item
+from consilium.applications.claims.tests.x12_messages import DAY, PLAN, TODAY, Person
+from consilium.client.operations.charts import openings, patient_data
+from consilium.client.wallet import Wallet
+from consilium.database import open_database
+from consilium.ledger.errors import Refused
+from consilium.runtime.net.ports import Reservation
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster import remote_insurer as page
+from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
+from tests.cluster.desk import Desk
+
+pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
+
+CLINIC, FIRST = 0, 1
+PAYER_PERMISSIONS = ("claims.cover", "claims.adjudicate", "claims.pay", "claims.read")
+
+
+async def admit(desk, insurer):
+    await insurer.type(page.APPLY)
+    application = str(insurer.folder / "northstar.application")
+    proposal = await desk.run("governance", "propose", "--node", desk.node(0), "--admit", application)
+    for index in (1, 2):
+        await desk.run("governance", "vote", proposal["proposal"], "--node", desk.node(index))
+    await desk.cluster.wait_level()
+
+
+async def insure(cluster, payer, given):
+    """Enrol a patient at the clinic and cover her. Return her session and her card."""
+    wallet = Wallet.create(given, "patient")
+    await sdk.records.enrol(cluster.session(CLINIC), "patient", wallet)
+    await cluster.wait_level()
+    terms = {
+        "plan": "northstar-gold",
+        "resource": Person(given, given).coverage(),
+        "payor": "Northstar Health",
+    }
+    card = ok(await payer.post(f"{APP}/coverages", {"patient": wallet.identity.hex(), **terms})).json
+    await cluster.wait_level()
+    return cluster.session(CLINIC, wallet), card
+
+
+async def settle(insurer, payer, number):
+    await insurer.catch_up()
+    assert ok(await payer.post(f"{APP}/claims/{number}/decision", {})).json["granted"] == "100.00"
+    (payment,) = ok(await payer.post(f"{APP}/payments", {"claims": [number]})).json
+    assert payment["total"] == "100.00"
+    await insurer.catch_up()
+
+
+async def stored_sections(patient, institution):
+    """Return the sections of the patient's export that an institution fills, or None if it does not answer."""
+    data_items = (await patient_data.data_of(patient)).items.get(institution)
+    return None if data_items is None else [data_item.section for data_item in data_items]
+
+
+async def test_a_remote_insurer_pays_claims_and_keeps_its_duties(tmp_path):
+    with Reservation(3) as reservation:
+        *listener_ports, rpc_port = reservation.ports
+        reservation.yield_to_nodes()
+        async with (
+            LocalCluster(4, prepare=page.with_listeners(listener_ports)) as cluster,
+            gateway_of(cluster, CLINIC) as clinic_gateway,
+        ):
+            insurer = page.Insurer(cluster, tmp_path / "northstar", listener_ports, rpc_port)
+            await follow_the_claims(Desk(cluster, tmp_path), clinic_gateway, insurer)
+
+
+async def follow_the_claims(desk, clinic_gateway, insurer):
+    cluster = desk.cluster
+    await admit(desk, insurer)
+    biller = await clinic_gateway.service("claims.bill", "claims.read")
+    async with insurer.gateway() as gateway:
+        payer_id = insurer.session.identity
+        await insurer.catch_up()
+        assert "first backup" in await insurer.type(page.FINISH)
+        payer = await gateway.service(*PAYER_PERMISSIONS)
+        ok(await payer.post(f"{APP}/plans", PLAN))
+        ada, ada_card = await insure(cluster, payer, "Ada")
+        number = await bill_a_visit(clinic_gateway, biller, ada, ada_card)
+        await settle(insurer, payer, number)
+        assert ok(await biller.get(f"{APP}/claims/{number}")).json["state"] == "paid"
+        await check_the_patients_page(desk, gateway, ada, ada_card, number, payer_id)
+        with pytest.raises(Refused, match=r"remote\.unsupported"):
+            await sdk.access.request(insurer.session, "HPAYMT", compartments=[bytes(16)])
+        writer = await gateway.service(scope="system/*.cruds")
+        assert (await writer.post("/fhir/Patient", {"resourceType": "Patient"})).status in (404, 405)
+
+        await cluster.kill(FIRST)
+        bea, bea_card = await insure(cluster, payer, "Bea")
+        bea_card = ok(await biller.post(f"{APP}/cards", {"code": bea_card["code"]})).json
+        ok(await biller.post(SUBMIT, claim(bea_card, "B-1")))
+        await settle(insurer, payer, "B-1")
+        assert await LOCAL_POLL.poll(lambda: stored_sections(bea, payer_id)) == ["coverages", "claims"]
+        status = json.loads(await insurer.type("consilium node status node --json"))
+        assert [bool(listener["problem"]) for listener in status["listeners"]] == [True, False]
+        await cluster.restart(FIRST)
+
+        await sdk.erasure.request(ada, "consent-withdrawn")
+        assert await LOCAL_POLL.poll(lambda: stored_sections(ada, payer_id), [].__eq__) == []
+        await insurer.type(page.BACK_UP)
+
+    # Bea erases her data while the insurer's server is lost.
+    assert list((await patient_data.disclosures_of(bea)).errors) == [payer_id]
+    shutil.rmtree(insurer.node)
+    await sdk.erasure.request(bea, "consent-withdrawn")
+    await insurer.type(page.RESTORE)
+    async with insurer.gateway() as gateway:
+        assert await LOCAL_POLL.poll(lambda: stored_sections(bea, payer_id), [].__eq__) == []
+        assert await stored_sections(ada, payer_id) == []
+        payer = await gateway.service(*PAYER_PERMISSIONS)
+        _, cleo_card = await insure(cluster, payer, "Cleo")
+        cleo_card = ok(await biller.post(f"{APP}/cards", {"code": cleo_card["code"]})).json
+        ok(await biller.post(SUBMIT, claim(cleo_card, "C-1")))
+        await settle(insurer, payer, "C-1")
+    assert json.loads(await insurer.type("consilium node check node --json"))["height"] == 0
+
+
+async def bill_a_visit(clinic_gateway, biller, patient, card):
+    """Check the patient's eligibility, finish her visit, and submit its draft. Return the claim's number."""
+    cluster = clinic_gateway.cluster
+    shown_card = ok(await biller.post(f"{APP}/cards", {"code": card["code"]})).json
+    question = {
+        "resourceType": "CoverageEligibilityRequest",
+        "status": "active",
+        "purpose": ["benefits"],
+        "patient": shown_card["patient"],
+        "created": str(TODAY),
+        "insurance": [{"focal": True, "coverage": shown_card["coverage"]}],
+        "item": [{"productOrService": item()["productOrService"]}],
+    }
+    answer = ok(await biller.post("/fhir/CoverageEligibilityRequest/$submit", question)).json
+    assert answer["insurance"][0]["inforce"]
+    clerk = await clinic_gateway.person("Kim", "claims.billing-clerk")
+    with open_database(cluster.nodes[CLINIC].config(), cluster.institution(CLINIC)) as database:
+        await asyncio.to_thread(finish_encounter, database, patient.identity, DAY)
+    (draft,) = ok(await clerk.get(f"{APP}/drafts")).json["drafts"]
+    ok(await clerk.post(f"{APP}/drafts/{draft['id']}/submit", {"version": draft["version"]}))
+    return draft["id"]
+
+
+async def check_the_patients_page(desk, gateway, patient, card, number, payer_id):
+    """The patient sees her bill and the insurer's reviewer, and can block that reviewer."""
+    (bill,) = await desk.run("claims", "mine", card["patient_code"], "--node", desk.node(3))
+    assert "You pay 20.00 USD" in " ".join(bill["says"])
+    reviewer = await gateway.person("Rita", "claims.claims-reviewer")
+    ok(await reviewer.get(f"{APP}/claims/{number}"))
+
+    async def readers():
+        reads = (await patient_data.staff_reads_of(patient)).items.get(payer_id, ())
+        return reviewer.wallet.identity.hex() in {read.reader for read in reads}
+
+    assert await LOCAL_POLL.poll(readers)
+    assert (await openings.openings_of(patient)).errors == {}
+    disclosures = await patient_data.disclosures_of(patient)
+    assert disclosures.errors == {}
+    (sent,) = disclosures.items[desk.cluster.session(CLINIC).identity]
+    assert sent.disclosure.recipient == payer_id
+    await sdk.consent.grant(
+        patient,
+        reviewer.wallet.identity,
+        ["TREAT", "HPAYMT"],
+        not_after_ms=sdk.consent.FOREVER,
+        effect="deny",
+    )
+    reply = await LOCAL_POLL.poll(
+        lambda: reviewer.get(f"{APP}/claims/{number}"), lambda reply: reply.status != 200
+    )
+    assert reply.status in (403, 404), reply.text
