@@ -4,6 +4,7 @@ import secrets
 
 import pytest
 
+from consilium.ledger.errors import Refused
 from tests.fuzzing import files
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning:pydicom")
@@ -17,6 +18,12 @@ def test_the_samples_and_a_few_mutations_are_read(name):
     for sample in files.samples(name):
         files.READERS[name][0](sample)
     assert [files.finding(name, str(seed)) for seed in range(8)] == [""] * 8
+
+
+def test_a_brace_in_a_namespace_is_refused():
+    (sample,) = files.samples("cda")
+    with pytest.raises(Refused, match=r"bundle\.not_xml"):
+        files.read_cda(sample.replace(b"XMLSchema-instance", b"}"))
 
 
 @pytest.mark.soak

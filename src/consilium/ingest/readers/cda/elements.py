@@ -10,6 +10,8 @@ from typing import Final
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
+from consilium.ledger.errors import Refused
+
 TEXT: Final = ""
 """The name under which an element's character data is marked as used."""
 COPIED_CHARS_ALWAYS_ALLOWED: Final = 256 * 1024
@@ -42,7 +44,10 @@ class Source:
 
     def __init__(self, document_xml: bytes) -> None:
         """Parse a UTF-8 document that has passed `scan`, which refuses entities and limits its size."""
-        self.root = ElementTree.fromstring(document_xml, ElementTree.XMLParser(encoding="utf-8"))
+        try:
+            self.root = ElementTree.fromstring(document_xml, ElementTree.XMLParser(encoding="utf-8"))
+        except ElementTree.ParseError as error:  # Unlike `scan`, this parser refuses a brace in a namespace.
+            raise Refused("bundle.not_xml", str(error)) from None
         self.targets = {
             element.attrib["ID"]: element for element in self.root.iter() if "ID" in element.attrib
         }
