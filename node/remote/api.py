@@ -45,10 +45,10 @@ from consilium.runtime.threads import Bulkhead
 
 FOR_PATIENTS: Final = ("patients.data", "readings.lines", "staff.names")
 """The methods that the member answers from its own stores. Their parameters carry the patient's signature."""
-FOR_OTHER_MEMBERS: Final = (*FOR_PATIENTS, "disclosures.log", "node.status", "staff.access")
+FOR_OTHER_MEMBERS: Final = (*FOR_PATIENTS, "disclosures.log", "staff.access")
 """The methods that an encrypted call may use."""
 VERIFIED: Final = (
-    *("rpc.discover", "node.genesis", "state.get", "state.packed", "documents.list"),
+    *("rpc.discover", "node.genesis", "node.status", "state.get", "state.packed", "documents.list"),
     *("events.list", "events.packed", "events.subscribe", "events.unsubscribe", "identity.resolve"),
     *("transaction.submit", "transaction.commit", "transaction.wait", "transaction.get"),
     *("institutions.list", "institutions.ask", "gateway.clients", "gateway.staff", "patients.secrets"),
@@ -57,6 +57,8 @@ PASSED_ON: Final = ("letters.fetch", "letters.leave", "node.newest", "receipt.ex
 """The methods whose callers verify the result themselves."""
 NETWORK_SECTIONS: Final = ("validators", "rules", "recovery", "sync", "shared_capabilities")
 """The parts of a validator's status that describe the network. Nothing proves them."""
+OWN_SECTIONS: Final = ("backup", "failing", "jobs", "listeners", "wallet")
+"""The parts of the status that only the member's operator sees."""
 ISSUANCES_MAX: Final = 1_000
 
 _T = TypeVar("_T")
@@ -240,7 +242,11 @@ class RemoteApi:
             **{name: METHODS[name] for name in (*VERIFIED, *FOR_OTHER_MEMBERS)},
             **{name: self._passed_on(METHODS[name], is_signed=name == "receipt.get") for name in PASSED_ON},
             remote_members.BLOCKS: Method(
-                remote_members.BLOCKS, "Say how far patients have blocked an employee.", BlocksParams, blocks
+                remote_members.BLOCKS,
+                "Say how far patients have blocked an employee.",
+                BlocksParams,
+                blocks,
+                privileged=True,
             ),
         }
 
@@ -252,8 +258,11 @@ class RemoteApi:
                 for name, method in listener_methods.items()
                 if not method.websocket
             },
+            **{name: METHODS[name] for name in ("rpc.discover", "node.genesis")},
             **{
-                name: METHODS[name] for name in ("rpc.discover", "node.genesis", "node.status", *FOR_PATIENTS)
+                name: method
+                for name, method in methods_for_other_members().items()
+                if name in listener_methods
             },
         }
 
@@ -268,11 +277,15 @@ class RemoteApi:
 def methods_for_other_members() -> dict[str, Method]:
     """Return the methods of an encrypted call. The portal asks every member for lookups, of which this one has none."""
 
+    async def public_status(context: Context, _: object) -> dict[str, Any]:
+        return {name: section for name, section in context.api.status().items() if name not in OWN_SECTIONS}
+
     async def no_directory(context: Context, params: object) -> NoReturn:
         raise Refused("patients.disabled")
 
     return {
         **{name: METHODS[name] for name in FOR_OTHER_MEMBERS},
+        "node.status": replace(METHODS["node.status"], handler=public_status),
         "patients.seen": replace(METHODS["patients.seen"], handler=no_directory),
     }
 

@@ -54,8 +54,14 @@ class Insurer:
         (folder / "member.toml").write_text(text + "[gateway]\ndeny_unassigned = true\nport = 0\n")
         shutil.copy(cluster.genesis_path, folder / "genesis.json")
 
-    async def type(self, commands: str) -> str:
-        return await asyncio.to_thread(self.reader.run, commands)
+    def take_over(self, node) -> None:
+        """Let the file describe a cluster's node, which is to be converted."""
+        self.node.symlink_to(node.path)
+        file = self.folder / "member.toml"
+        file.write_text(file.read_text().replace("Northstar Health", node.name))
+
+    async def type(self, commands: str, status: int = 0) -> str:
+        return await asyncio.to_thread(self.reader.run, commands, status)
 
     @asynccontextmanager
     async def gateway(self) -> AsyncIterator[Gateway]:

@@ -163,6 +163,8 @@ async def check_the_patients_page(desk, gateway, patient, card, number, payer_id
 
     assert await LOCAL_POLL.poll(readers)
     assert (await openings.openings_of(patient)).errors == {}
+    reads_by_institution = (await patient_data.staff_reads_of(patient)).items
+    assert {read.source for reads in reads_by_institution.values() for read in reads} == {"claims"}
     disclosures = await patient_data.disclosures_of(patient)
     assert disclosures.errors == {}
     (sent,) = disclosures.items[desk.cluster.session(CLINIC).identity]

@@ -15,6 +15,9 @@ from tests.unit.cli.member.member_fixtures import PILOT, error_of, write_member
 
 PERSON = '[[staff.people]]\nlogin = "grace"\n'
 MISTAKES = {
+    'ledger = "remote"\nlisteners = ["https://a.example", "https://A.example/"]': "at least two validators",
+    'listeners = ["https://a.example", "https://b.example"]': "only a member with ledger",
+    'ledger = "remote"\n[network]\ninvitation = "north.invite"': "joins with [network] genesis",
     'tabels = ["a.csv"]': "line 3: tabels: did you mean tables?",
     "[gateway]\nprot = 1": "line 4: [gateway] prot",
     '[gateway]\nport = "x"': "line 4: [gateway] port",
