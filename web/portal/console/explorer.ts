@@ -28,7 +28,7 @@ interface Block extends Summary {
   names: Names;
 }
 interface Transaction {
-  id: string; missing?: string; height: number; time_ms: number; sender: string; code: string; cause: string; failed: number | null;
+  id: string; missing?: string; is_withheld: boolean; height: number; time_ms: number; sender: string; code: string; cause: string; failed: number | null;
   operations: Operation[]; names: Names;
 }
 interface Identity { id: string; kind: string; fields: Field[]; events: LedgerEvent[]; next: string | null; first_height: number; names: Names }
@@ -37,12 +37,13 @@ const blockLink = (height: number): TemplateResult => html`<a href="#/explorer/b
 const transactionLink = (id: string): TemplateResult => html`<a href="#/explorer/transaction/${id}">${t("explorer.transaction", { id: short(id) })}</a>`;
 const outcome = (result: string): unknown => (result === "ok" ? tag(t("explorer.ok"), "good") : tag(t("explorer.refused"), "bad"));
 const more = (href: string, text: string): TemplateResult => html`<a class="button second" href=${href}>${text}</a>`;
+const senderLink = (names: Names, id: string): unknown => (id ? identityLink(names, id) : t("explorer.unnamed"));
 const notKept = (reason: string): TemplateResult => html`<p class="inset-text">${t(`explorer.missing.${reason}`)}</p>`;
 
 /** Describes a transaction in one sentence for each kind of operation, such as "Riverside wrote a prescription." */
 function describe(row: FeedRow, names: Names): string {
   const kind = `explorer.kind.${row.sender_kind}`;
-  const sender = names[row.sender] ?? t(has(kind) ? kind : "explorer.kind.other", { id: short(row.sender) });
+  const sender = row.sender ? names[row.sender] ?? t(has(kind) ? kind : "explorer.kind.other", { id: short(row.sender) }) : t("explorer.unnamed");
   const keys = row.operations.map((name) => [`feed.${name}`, `feed.${name.split(".")[0]}`].find(has) ?? "feed.other");
   return [...new Set((row.code === "ok" ? keys : ["feed.refused"]).map((key) => t(key, { sender })))].join(" ");
 }
@@ -136,7 +137,7 @@ class ExplorerPage extends WorkPage {
     if (block.missing) return html`${title}${notKept(block.missing)}${block.missing === "pruned" ? eventList(block.events ?? [], names) : nothing}${next}`;
     const transactions = rows.length
       ? table(t("explorer.column.transactions"), ["transaction", "operations", "sender", "outcome"].map((name) => t(`explorer.column.${name}`)),
-        rows.map((row) => [transactionLink(row.id), code(row.operations.join(", ")), identityLink(names, row.sender), outcome(row.code)]))
+        rows.map((row) => [transactionLink(row.id), code(row.operations.join(", ")), senderLink(names, row.sender), outcome(row.code)]))
       : html`<p>${t("explorer.empty")}</p>`;
     return html`${title}
       ${summaryList([[t("explorer.column.time"), formatTime(block.time_ms)], [t("explorer.column.proposer"), block.proposer && identityLink(names, block.proposer)],
@@ -150,12 +151,13 @@ class ExplorerPage extends WorkPage {
     const title = html`<h2>${t("explorer.transaction", { id: short(id) })}</h2>`;
     if (transaction.missing) return html`${title}${notKept(transaction.missing)}`;
     const reason = transaction.code === "ok" ? "" : html`${code(transaction.code)} <span lang="en">${transaction.cause}</span>`;
+    const receipt = html`<p>${actionButton({ label: t("explorer.receipt"), run: () => this.api.download(`transactions/${id}/receipt`, `${id}.receipt`) })}</p>
+      <p class="field-hint">${t("explorer.receiptHint")} ${code("consilium receipt verify")}</p>`;
     return html`${title}
       ${summaryList([[t("explorer.column.outcome"), outcome(transaction.code)], [t("explorer.reason"), reason],
-        [t("explorer.column.sender"), identityLink(names, transaction.sender)], [t("explorer.column.time"), formatTime(transaction.time_ms)],
+        [t("explorer.column.sender"), senderLink(names, transaction.sender)], [t("explorer.column.time"), formatTime(transaction.time_ms)],
         [t("explorer.column.height"), blockLink(transaction.height)], [t("explorer.id"), code(id)]])}
-      <p>${actionButton({ label: t("explorer.receipt"), run: () => this.api.download(`transactions/${id}/receipt`, `${id}.receipt`) })}</p>
-      <p class="field-hint">${t("explorer.receiptHint")} ${code("consilium receipt verify")}</p>
+      ${transaction.is_withheld ? html`<p class="inset-text">${t("explorer.withheld")}</p>` : receipt}
       <h2>${t("explorer.column.operations")}</h2>${operationList(transaction.operations, names, transaction.failed)}`;
   }
 

@@ -1,6 +1,6 @@
 """The explorer's routes: blocks, transactions, identities and receipts.
 
-They call only RPC methods that need no token, so they reveal nothing that the node's RPC port does not.
+Lists name no patient. `ledger_lookups` decides whether the caller may see the details that concern one.
 """
 
 from __future__ import annotations
@@ -15,11 +15,13 @@ import msgspec
 
 from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request, Response
-from consilium.client.operations.network.history import in_parts
+from consilium.client.operations.network.history import in_parts, transaction_events
+from consilium.client.parties import party_of
 from consilium.client.rpc import Committed, Cursor, EventAt, RpcClient, StoredBlock
-from consilium.contracts.people.identity import IDENTITIES
+from consilium.contracts.people.identity import GUEST, IDENTITIES, PATIENT
 from consilium.gateway.oversight.decoding import decode_body, decode_event, decode_result, fields_of
 from consilium.gateway.oversight.event_scan import first_height
+from consilium.gateway.oversight.ledger_lookups import ids_in, look_up
 from consilium.gateway.oversight.names import known_names
 from consilium.ledger import codec
 from consilium.ledger.catalogue import CATALOGUE
@@ -33,6 +35,9 @@ EVENTS_MAX: Final = 100
 """The maximum number of events on one page."""
 HEIGHT_MAX: Final = 10**15 - 1
 
+_HIDDEN_PATIENT: Final = (
+    "this concerns a patient, and you have no role that allows lookups or she has blocked you"
+)
 _MISSING_BLOCK_REASONS: Final = {"chain.height_pruned": "pruned", "chain.before_snapshot": "snapshot"}
 _HEIGHT: Final = re.compile(r"#?([0-9]{1,15}|[0-9]{1,3}(?:[,.][0-9]{3}){1,4})")
 _ID: Final = re.compile(r"(?:did:consilium:[0-9a-f]+:|0x)?([0-9a-f]{32}|[0-9a-f]{64})")
@@ -135,7 +140,7 @@ async def read_block(context: Context, request: Request) -> dict[str, Any]:
         )
         events = [event_at for event_at in events if event_at.cursor.height == height]
         next_start = start + EVENTS_MAX if len(events) > EVENTS_MAX else None
-        return response | {"events": await _events(events[:EVENTS_MAX]), "next": next_start}
+        return response | {"events": await _events(context, events[:EVENTS_MAX]), "next": next_start}
     response["header"] = fields_of(stored_block.block.header)
     if height == 0:
         return response | {"operations": await _operations(context.session.genesis.operations, ())}
@@ -146,16 +151,34 @@ async def read_block(context: Context, request: Request) -> dict[str, Any]:
 
 
 async def transaction_row(rpc: RpcClient, transaction_id: bytes) -> dict[str, Any]:
-    """Return a committed transaction's sender, the names of its operations and its outcome."""
+    """Return a committed transaction's sender, the names of its operations and its outcome. A patient stays unnamed."""
     committed, transaction = await asyncio.gather(
         rpc.transaction(transaction_id), _load_transaction(rpc, transaction_id)
     )
     return {
         "id": transaction_id.hex(),
-        "sender": transaction.sender.hex(),
+        **await _sender_in_list(rpc, transaction),
         "operations": list(dict.fromkeys(operation.name for operation in transaction.operations)),
         "code": committed.leaf.code,
     }
+
+
+async def _sender_in_list(rpc: RpcClient, transaction: Transaction) -> dict[str, str]:
+    sender = await party_of(rpc, transaction.sender)
+    kind = "" if sender is None else sender.kind
+    # A guest's id leads to the patient who invited them.
+    return {"sender": "" if kind in (PATIENT, GUEST) else transaction.sender.hex(), "sender_kind": kind}
+
+
+async def _admit_transaction(
+    context: Context, committed: Committed, transaction: Transaction, operations: list[dict[str, Any]]
+) -> bool:
+    """Return whether the caller may see every patient whom a transaction concerns."""
+    events = await transaction_events(context.session.rpc.events, committed)
+    ids = {transaction.sender, *(subject for event_at in events for subject in event_at.event.subjects)}
+    for operation in operations:
+        ids.update(ids_in(operation["fields"]), ids_in(operation["result"]))
+    return (await look_up(context, ids)).admit(ids, is_targeted=True)
 
 
 async def read_transaction(context: Context, request: Request) -> dict[str, Any]:
@@ -165,15 +188,20 @@ async def read_transaction(context: Context, request: Request) -> dict[str, Any]
     if isinstance(committed, str):
         return {"id": transaction_id.hex(), "missing": committed}
     transaction, leaf = await _load_transaction(rpc, transaction_id), committed.leaf
+    operations, sender = await _operations(transaction.operations, leaf.results), transaction.sender.hex()
+    if is_withheld := not await _admit_transaction(context, committed, transaction, operations):
+        operations = [{"name": operation["name"], "fields": [], "result": []} for operation in operations]
+        sender = (await _sender_in_list(rpc, transaction))["sender"]
     return {
         "id": transaction_id.hex(),
         "height": committed.height,
         "time_ms": committed.time_ms,
-        "sender": transaction.sender.hex(),
+        "sender": sender,
+        "is_withheld": is_withheld,
         "code": leaf.code,
         "cause": CATALOGUE[leaf.code].cause if leaf.code != OK and leaf.code in CATALOGUE else "",
         "failed": leaf.failed,
-        "operations": await _operations(transaction.operations, leaf.results),
+        "operations": operations,
         "names": await known_names(context, await rpc.status()),
     }
 
@@ -181,8 +209,12 @@ async def read_transaction(context: Context, request: Request) -> dict[str, Any]
 async def read_receipt(context: Context, request: Request) -> Response:
     """Return the receipt of a transaction's outcome. If necessary, wait until it is certified."""
     rpc, transaction_id = context.session.rpc, path_id(request, 32)
-    if isinstance(await _load_outcome(rpc, transaction_id), str):
+    if isinstance(committed := await _load_outcome(rpc, transaction_id), str):
         raise Refused("gateway.not_found", "this node has no such transaction")
+    transaction = await _load_transaction(rpc, transaction_id)
+    operations = await _operations(transaction.operations, committed.leaf.results)
+    if not await _admit_transaction(context, committed, transaction, operations):
+        raise Refused("gateway.denied", _HIDDEN_PATIENT)
     await rpc.wait(transaction_id, certified=True)
     return Response(await rpc.verdict_receipt(transaction_id))
 
@@ -196,12 +228,15 @@ async def read_identity(context: Context, request: Request) -> dict[str, Any]:
     except ValueError:
         raise Refused("gateway.bad_request", "after: expected a cursor such as 12.0") from None
     identity_state = await context.session.state(IDENTITIES, identity_id)
+    ids = [identity_id, *([identity_state.sponsor] if identity_state and identity_state.sponsor else [])]
+    if not (await look_up(context, ids)).admit(ids, is_targeted=True):
+        raise Refused("gateway.denied", _HIDDEN_PATIENT)
     events = await rpc.events(after, EVENTS_MAX + 1, None, identity_id)
     return {
         "id": identity_id.hex(),
         "kind": identity_state.kind if identity_state else "",
         "fields": fields_of(identity_state) if identity_state else [],
-        "events": await _events(events[:EVENTS_MAX]),
+        "events": await _events(context, events[:EVENTS_MAX]),
         "next": str(events[EVENTS_MAX - 1].cursor) if len(events) > EVENTS_MAX else None,
         "first_height": first_height(status),
         "names": await known_names(context, status),
@@ -272,8 +307,9 @@ async def _operations(operations: Sequence[Operation], results: Sequence[bytes])
     )
 
 
-async def _events(events: Sequence[EventAt]) -> list[dict[str, Any]]:
-    return await asyncio.to_thread(
+async def _events(context: Context, events: Sequence[EventAt]) -> list[dict[str, Any]]:
+    """Decode the events that concern no patient, or only patients whom the caller may see."""
+    rows: list[dict[str, Any]] = await asyncio.to_thread(
         lambda: [
             {
                 "cursor": str(event_at.cursor),
@@ -286,3 +322,8 @@ async def _events(events: Sequence[EventAt]) -> list[dict[str, Any]]:
             for event_at in events
         ]
     )
+    ids_by_row = [
+        {*event_at.event.subjects, *ids_in(row["fields"])} for event_at, row in zip(events, rows, strict=True)
+    ]
+    lookup = await look_up(context, set().union(*ids_by_row))
+    return [row for row, ids in zip(rows, ids_by_row, strict=True) if lookup.admit(ids)]

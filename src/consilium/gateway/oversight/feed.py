@@ -1,4 +1,4 @@
-"""The explorer's feed of the newest transactions. Like the explorer, it calls only RPC methods that need no token."""
+"""The explorer's feed of the newest transactions. It names no patient."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request
 from consilium.client.operations.network.history import in_parts
 from consilium.client.rpc import Cursor, RpcClient
-from consilium.contracts.people.identity import IDENTITIES
 from consilium.gateway.oversight.explorer import HEIGHT_MAX, PAGE_ROWS, Number, load_block, transaction_row
 from consilium.gateway.oversight.names import known_names
 
@@ -55,9 +54,7 @@ async def list_transactions(context: Context, request: Request) -> dict[str, Any
 
     async def row(position: tuple[int, int, int, bytes]) -> dict[str, Any]:
         height, _, time_ms, transaction_id = position
-        summary = await transaction_row(rpc, transaction_id)
-        sender = await context.session.state(IDENTITIES, bytes.fromhex(summary["sender"]))
-        return summary | {"height": height, "time_ms": time_ms, "sender_kind": sender.kind if sender else ""}
+        return await transaction_row(rpc, transaction_id) | {"height": height, "time_ms": time_ms}
 
     if len(found) > PAGE_ROWS:
         height, index, *_ = found[PAGE_ROWS]

@@ -13,16 +13,19 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pytest
 
-from consilium.appkit import Request, Routes
+from consilium.appkit import Request, Response, Routes
+from consilium.appkit.policy.access import UNLIMITED, Access
 from consilium.applications.recovery.contract import ApproveRecovery
 from consilium.client.documents.package_files import Folder
 from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent
 from consilium.client.operations.network import governance
 from consilium.client.operations.records import records
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel import settings
 from consilium.contracts.network.ballot import ChangeSettings
 from consilium.formats import dates
+from consilium.gateway.core import request_facts
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.oversight import (
     access_indexer,
@@ -61,6 +64,7 @@ def context_of(care, database):
         settings=Thresholds(),
         services=SimpleNamespace(gate=Gate()),
         institution_name=lambda _: "North",
+        authenticated=SimpleNamespace(access=UNLIMITED),
         caller=SimpleNamespace(person=bytes(16), name="Leila"),
         once=lambda _, perform: perform(None),
         stable_secret=lambda _: os.urandom(32),
@@ -132,6 +136,45 @@ async def test_the_explorer_reports_pruned_blocks_and_transactions_as_pruned(dat
             await explorer.read_receipt(context, Request("GET", {"id": first}))
         page = await feed.list_transactions(context, Request("GET", parameters=feed.FeedPage(height)))
         assert (page["rows"], page["missing"], page["next"]) == ([], "pruned", None)
+
+
+@pytest.mark.parametrize("obstacle", ["none", "no role", "her block", "the institution's block"])
+async def test_the_explorer_shows_a_patient_only_with_a_role_and_without_a_block(database, obstacle):
+    async with network() as care:
+        context, petra, lee = context_of(care, database), care.petra.identity, await staff(care.north, "lee")
+        context.caller.person = lee.identity
+        _, granted = await consent.grant(
+            care.session(care.petra), care.south.identity, ["TREAT"], not_after_ms=consent.FOREVER
+        )
+        if obstacle == "no role":
+            context.authenticated.access = Access(())
+        elif obstacle != "none":
+            blocked = lee.identity if obstacle == "her block" else care.north.identity
+            await consent.grant(
+                care.session(care.petra), blocked, None, not_after_ms=consent.FOREVER, effect="deny"
+            )
+        await care.catch_up()
+
+        async def names_petra(route, route_id, parameters=None):
+            with request_facts.collecting() as facts:
+                try:
+                    page = await route(context, Request("GET", {"id": route_id.hex()}, parameters=parameters))
+                except Refused as refusal:
+                    page = refusal.code
+            assert page != "gateway.denied" or facts.refused == {petra}
+            is_shown = isinstance(page, Response) or petra.hex() in str(page)
+            assert (facts.read, facts.source) == ({petra} if is_shown else set(), "ledger")
+            return is_shown
+
+        assert {
+            await names_petra(explorer.read_transaction, granted.id),
+            await names_petra(explorer.read_receipt, granted.id),
+            await names_petra(explorer.read_identity, petra, explorer.EventPage()),
+            await names_petra(explorer.read_identity, care.south.identity, explorer.EventPage()),
+        } == {obstacle == "none"}
+        newest = await feed.list_transactions(context, Request("GET", parameters=feed.FeedPage()))
+        assert "patient" in {row["sender_kind"] for row in newest["rows"]}
+        assert petra.hex() not in str(newest)
 
 
 async def read_feed(context):

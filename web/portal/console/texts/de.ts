@@ -72,6 +72,8 @@ export default {
   "explorer.more": "Nächste Seite",
   "explorer.later": "Spätere Ereignisse",
   "explorer.receipt": "Beleg herunterladen",
+  "explorer.unnamed": "Ein Patienten- oder Gastkonto",
+  "explorer.withheld": "Diese Transaktion betrifft ein Patientenkonto. Sie sehen die Einzelheiten nur, wenn Ihre Rolle Abfragen erlaubt und Sie nicht gesperrt wurden.",
   "explorer.receiptHint": "Der Beleg weist dieses Ergebnis offline nach. Prüfen Sie ihn im Portal oder mit:",
   "explorer.events": "Ereignisse, älteste zuerst",
   "explorer.noEvents": "Es gibt keine Ereignisse.",

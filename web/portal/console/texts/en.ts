@@ -72,6 +72,8 @@ export default {
   "explorer.more": "Next page",
   "explorer.later": "Later events",
   "explorer.receipt": "Download the receipt",
+  "explorer.unnamed": "A patient or guest",
+  "explorer.withheld": "This transaction concerns a patient. You see its details only if your role allows lookups and the patient has not blocked you.",
   "explorer.receiptHint": "The receipt proves this outcome offline. Check it on the Proofs page, or with:",
   "explorer.events": "Events, oldest first",
   "explorer.noEvents": "There are no events.",
