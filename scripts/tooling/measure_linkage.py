@@ -6,6 +6,9 @@ padded sizes come from the product's code.
 
 Prescriptions arrive at random, and each has one chart entry. The observer knows the batching rules, can tell those
 entries from other records, and guesses evenly among the entries that fit.
+
+A prescriber's check for interactions can read the chart through the ledger a few seconds before the prescription. That
+read names the patient, so the observer needs no chart entry. The model counts no other automated reads.
 """
 
 from __future__ import annotations
@@ -27,6 +30,8 @@ RATES: Final = {"quiet": 4, "busy": 120}
 NETWORK: Final = ("quiet",) * 10 + ("busy",) * 2
 RECORDING_MS: Final = (500, 3_000)
 """The shortest and longest time from an entry's release to its block."""
+READ_WINDOW_MS: Final = 10_000
+"""The longest time from the prescriber's read to the prescription."""
 ORDER_BYTES_MEDIAN: Final = 1_500
 DELAYS_S: Final = {"None": 0, "1 minute": 60, "15 minutes": 900}
 
@@ -79,14 +84,33 @@ def chances(prescriptions: Sequence[Prescription], delay_s: int) -> Iterator[tup
         yield NETWORK[prescription.institution], 1 / len(by_time), 1 / len(by_writer), 1 / len(by_size)
 
 
+def chance_by_read(prescriptions: Sequence[Prescription], kind: str) -> float:
+    """Return the mean chance of guessing the patient among the reads that an institution made just before."""
+    generator, shares = random.Random(1), []
+    for institution in (index for index, other_kind in enumerate(NETWORK) if other_kind == kind):
+        issued = sorted(entry.issued_ms for entry in prescriptions if entry.institution == institution)
+        reads = sorted(issued_ms - generator.randrange(READ_WINDOW_MS) for issued_ms in issued)
+        shares += [
+            1
+            / (bisect.bisect_right(reads, issued_ms) - bisect.bisect_left(reads, issued_ms - READ_WINDOW_MS))
+            for issued_ms in issued
+        ]
+    return fmean(shares)
+
+
 def table(hours: int = HOURS) -> str:
     """Return the results in Markdown."""
-    lines = ["| Institution | Delay | By timing | And writer | And size | Certain |", "| --- " * 6 + "|"]
-    results = {name: list(chances(simulate(delay_s, hours), delay_s)) for name, delay_s in DELAYS_S.items()}
+    lines = [
+        "| Institution | Delay | By timing | And writer | And size | Certain | By the prescriber's read |",
+        "| --- " * 7 + "|",
+    ]
+    traffic = {name: simulate(delay_s, hours) for name, delay_s in DELAYS_S.items()}
+    results = {name: list(chances(traffic[name], delay_s)) for name, delay_s in DELAYS_S.items()}
     for kind, rate in RATES.items():
         for delay_name, rows in results.items():
             own_rows = [row[1:] for row in rows if row[0] == kind]
             shares = [*map(fmean, zip(*own_rows, strict=True)), fmean(row[-1] == 1 for row in own_rows)]
+            shares.append(chance_by_read(traffic[delay_name], kind))
             cells = [
                 f"{kind.capitalize()}, {rate} an hour",
                 delay_name,
