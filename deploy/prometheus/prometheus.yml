@@ -12,7 +12,8 @@ scrape_configs:
   - job_name: consilium
     static_configs:
       - targets: ["localhost:7200"]
-    # To scrape a strict node from another machine, use TLS and its token, which also allows privileged calls:
+    # A node with `rpc.require_token` needs its token, which also allows privileged calls. From another machine,
+    # a strict node needs it too, so use TLS there:
     # scheme: https
     # authorization: { credentials_file: /etc/prometheus/consilium.token }
   # Remove this job if the node has no gateway.

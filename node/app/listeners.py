@@ -23,7 +23,7 @@ from consilium.node.app.startup import (
     NodeResources,
 )
 from consilium.node.metrics.registry import Metrics
-from consilium.node.portal.listener import Host, portal_listener, portal_methods
+from consilium.node.portal.listener import Host, portal_listener, portal_methods, private_methods
 from consilium.node.portal.lookups import LookupLog, PatientTables
 from consilium.node.portal.pages import Pages
 from consilium.node.portal.remote_members import member_methods
@@ -120,6 +120,7 @@ def build_listeners(
             resources.token,
             metrics=metrics,
             on_broken=on_broken,
+            methods=private_methods(portal_rpc_methods) if config.rpc.require_token else METHODS,
             streams=routes,
             refuses_outdated=(config.folder / REFUSE_OUTDATED_FILE).exists(),
             requires_remote_token=config.node.strict,
@@ -168,15 +169,12 @@ def _build_service(
         )
         return [event_at.event.data for event_at in events]
 
-    def validating() -> set[bytes]:
-        return {validator.institution for validator in resources.executor.context.validators.validators}
-
     employer = release_check = None
     if wallet is not None and institution.database is not None:
         employer = Employer(
             wallet.identity, config.gateway, institution.database, ledger, issuances, services.restrictions
         )
-        release_check = ReleaseCheck(employer, ledger, services.calls, validating)
+        release_check = ReleaseCheck(employer, ledger, services.calls)
         kernel.submissions.require_roles = employer.require_transaction
     kernel.submissions.refuse_erased = services.custody.lost_erasures.refuse_write
     service: Service = Service(
@@ -203,5 +201,10 @@ def _build_service(
         release_check=release_check,
         restrictions=services.restrictions,
         check_copies=institution.private_data_repair.request_check,
+        part2_programmes=[
+            wallet.identity if programme == "institution" else bytes.fromhex(programme)
+            for programme in config.intake.part2_programmes
+            if wallet is not None
+        ],
     )
     return service

@@ -14,10 +14,11 @@ from typing import Annotated, Any, Final, get_args
 
 import msgspec
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.client.rpc import enrolment_tags, patient_requests
 from consilium.client.rpc.results import committed_of
 from consilium.config.sections.node import RpcSection
-from consilium.ledger.errors import InvariantBroken
+from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import Metrics
 from consilium.node.portal import access
 from consilium.node.portal.chart_index import CHARTS_MAX, ChartIndex
@@ -25,6 +26,7 @@ from consilium.node.portal.viewer import Host as Host, Rule, Viewer, events_rule
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Context, Method
 from consilium.node.rpc.institutions import ASK_FROM_PORTAL
+from consilium.node.rpc.method_classes import METHOD_CLASSES
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import Route
@@ -33,7 +35,6 @@ from consilium.runtime.clock import NodeClock
 PUBLIC: Final = (
     *(
         "rpc.discover",
-        "node.status",
         "node.genesis",
         "node.newest",
         "documents.list",
@@ -65,6 +66,15 @@ SELF_AUTHENTICATED: Final = (
 )
 """Methods whose parameters carry a signature or a secret."""
 
+PACKED: Final = ("events.packed", "state.packed")
+"""Faster forms of guarded methods. A client falls back on those if a node does not know these."""
+COUNTING_SECTIONS: Final = (
+    *("vault", "custodian", "storage", "storage_encryption", "replication", "repair", "letters"),
+    *("own_readings", "erasure_requests", "review", "pending_writes"),
+)
+"""The sections of a node's status whose numbers count records or reads, and so show when care happens."""
+PUBLIC_NUMBERS: Final = ("factor", "lowest_height")
+
 Token = Annotated[str, msgspec.Meta(max_length=256, pattern=access.TOKEN_PATTERN)]
 GUARDED: Final[Mapping[str, Rule]] = {
     "state.get": state_rule,
@@ -81,7 +91,43 @@ def portal_methods(clock: NodeClock, host: Host) -> dict[str, Method]:
         **{name: METHODS[name] for name in (*PUBLIC, *SELF_AUTHENTICATED)},
         **{name: _guarded(METHODS[name], rule, clock, host) for name, rule in GUARDED.items()},
         ASK_FROM_PORTAL.name: ASK_FROM_PORTAL,
+        "node.status": replace(METHODS["node.status"], handler=_public_status),
     }
+
+
+def private_methods(listener_methods: Mapping[str, Method]) -> dict[str, Method]:
+    """Return the main RPC's methods under `rpc.require_token`. A caller without the token gets the listener's answers.
+
+    Such a caller keeps the methods whose requests are signed, because the staff's pages need them.
+    """
+
+    def private(method: Method) -> Method:
+        listener_method = listener_methods.get(method.name)
+        if listener_method is None and method.name not in PACKED:
+            is_signed = METHOD_CLASSES[method.name] not in (OperationClass.LEDGER, OperationClass.PUBLIC)
+            return method if is_signed else replace(method, privileged=True)
+
+        async def handler(context: Context, params: Any) -> Any:
+            if context.caller.privileged:
+                return await method.handler(context, params)
+            if listener_method is None:
+                raise Refused("rpc.unknown_method", f"{method.name} needs the node's bearer token")
+            return await listener_method.handler(context, params)
+
+        return replace(listener_method or method, handler=handler)
+
+    return {name: private(method) for name, method in METHODS.items()}
+
+
+async def _public_status(context: Context, params: Any) -> Any:
+    status = context.api.status() | {"jobs": []}
+    for section in (name for name in COUNTING_SECTIONS if status.get(name)):
+        status[section] = {
+            name: value
+            for name, value in status[section].items()
+            if isinstance(value, bool | str) or name in PUBLIC_NUMBERS
+        }
+    return status
 
 
 def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method:

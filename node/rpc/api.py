@@ -322,6 +322,11 @@ class NodeApi(Protocol):
         """Return at most `limit` events of committed blocks after the cursor, in order."""
         ...
 
+    @property
+    def part2_programmes(self) -> Sequence[bytes]:
+        """The ids of the institution or the practitioners that `intake.part2_programmes` names."""
+        ...
+
     async def institutions(self) -> list[bytes]:
         """Return the ids of all institutions, in the order in which they joined."""
         ...

@@ -10,7 +10,7 @@ from consilium.appkit.policy.operations import OperationClass
 _METHODS_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.PUBLIC: (
         *("rpc.discover", "node.status", "node.history", "node.genesis", "node.newest"),
-        *("documents.list", "institutions.list", "patients.key", "staff.access"),
+        *("documents.list", "institutions.list", "patients.key", "staff.access", "staff.programmes"),
     ),
     OperationClass.LEDGER: (
         *("block.find", "block.get", "transaction.get", "transaction.wait", "state.get"),

@@ -140,7 +140,10 @@ class RpcServer:
         app.router.add_get("/livez", self._alive)
         app.router.add_get("/healthz", self._health)
         if self._serves_metrics:
-            app.router.add_get("/metrics", self._exposition)
+            is_private = self._section.require_token
+            app.router.add_get(
+                "/metrics", self._require_token(self._exposition) if is_private else self._exposition
+            )
         for route in self._streams:
             handler = route.handler if route.is_public else self._require_token(route.handler)
             app.router.add_route(route.method, route.path, handler)

@@ -105,7 +105,9 @@ class Service:
         release_check: ReleaseCheck | None = None,
         restrictions: PendingRestrictions | None = None,
         check_copies: Callable[[], None] = lambda: None,
+        part2_programmes: Sequence[bytes] = (),
     ) -> None:
+        self.part2_programmes = part2_programmes
         self._genesis = genesis
         self._store = store
         self._state_reads = StateReads(store)

@@ -43,6 +43,10 @@ async def unassigned(context: Context, _: Empty) -> Any:
     return {"staff": await context.api.unassigned_staff()}
 
 
+async def programmes(context: Context, _: Empty) -> Any:
+    return [programme.hex() for programme in context.api.part2_programmes]
+
+
 async def names(context: Context, params: NamesParams) -> Any:
     request = StaffNamesRequest(
         asker=bytes(params.asker),
@@ -70,6 +74,7 @@ NAMES: Final = Method(
 ROWS: Final = (
     NAMES,
     Method(METHOD, "Tell a custodian which records a staff member's key may read.", AccessParams, access),
+    Method("staff.programmes", "List the Part 2 programmes that the member has declared.", Empty, programmes),
     Method(
         "staff.unassigned",
         "List the staff logins that never had a role or a licence.",

@@ -401,7 +401,7 @@ class Samples:
         state_key = IDENTITIES.key(bytes.fromhex(ids["patient"])).hex()
         without_parameters = """
             rpc.discover node.status node.history node.genesis institutions.list staff.unassigned emergency.alarms
-            patients.key gateway.clients gateway.staff
+            patients.key gateway.clients gateway.staff staff.programmes
         """
         calls = {method: {} for method in without_parameters.split()} | {
             "node.newest": {"nonce": "00" * 16},

@@ -7,7 +7,7 @@ that knows them (docs/adr/0177-one-role-policy.md).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -60,22 +60,18 @@ EVERYTHING: Final = Readable(True, True)
 
 
 class ReleaseCheck:
-    """Checks a reader's roles for a custodian. `validating` returns the institutions that run a validator, because
-    calls reach only those. Use it from one event loop.
-    """
+    """Checks a reader's roles for a custodian. Use it from one event loop."""
 
     def __init__(
         self,
         employer: Employer,
         ledger: Callable[[], Ledger],
         calls: CallForwarder,
-        validating: Callable[[], Collection[bytes]],
     ) -> None:
         self._employer = employer
         self._ledger = ledger
         self._calls = calls
         self._caller = InstitutionCaller()
-        self._validating = validating
         self._answers: BoundedCache[tuple[bytes, str], tuple[Readable, float]] = BoundedCache(REMEMBERED_MAX)
         """The last answer for each key and purpose, with its time."""
 
@@ -106,8 +102,8 @@ class ReleaseCheck:
         if institution == self._employer.institution:
             staff_access = await self._employer.access(reader, key)
             return Readable.of(staff_access.for_purpose(purpose))
-        if institution not in self._validating():
-            return EVERYTHING
+        if identity.require(self._ledger().state, institution).kind != identity.INSTITUTION:
+            return EVERYTHING  # A partner network's gateway applies its readers' roles.
         question = (key, purpose)
         last_answer, answered_s = self._answers.get(question, (None, 0.0))
         if last_answer == EVERYTHING and monotonic_s() - answered_s < FRESH_S:

@@ -279,7 +279,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "portal.unauthorised": _entry(
             "This information concerns a patient. Only that patient, their representatives and staff may read it here.",
-            "Log in with a wallet that may read it, and check that the device's clock is correct.",
+            "Log in with a wallet that may read it, and check that the device's clock is correct. In a command, "
+            "give the node's folder instead of its address.",
         ),
         "rpc.unauthorised": _entry(
             "The method requires the node's bearer token. In strict mode, every call from another machine does.",

@@ -140,6 +140,20 @@ async def test_all_records_of_a_part_2_credential_holder_are_substance_use(
         assert await names(classifier(), PETRA, bundle(observation())) == [general]
 
 
+@pytest.mark.parametrize(("is_whole_member", "expected"), [(False, "general"), (True, "substance-use")])
+async def test_a_declared_programme_needs_no_credential(
+    care: MemoryNetwork, tmp_path: Path, is_whole_member: bool, expected: str
+) -> None:
+    lee = await staff(care.south, "lee")
+    care.south.rpc.service.part2_programmes = [care.south.identity if is_whole_member else lee.identity]
+    by_lee = observation(performer=[{"reference": "Practitioner/lee"}])
+    classifier = partial(ImportClassifier, care.south, journal_at(tmp_path / "journal"))
+    assert (await names(classifier(), PETRA, bundle(by_lee, _practitioner("lee", lee))))[0] == (
+        "substance-use",
+    )
+    assert await names(classifier(), PAULA, bundle(observation())) == [(expected,)]
+
+
 def _practitioner(identifier: str, who: Wallet) -> dict:
     """Somebody in the file who says who they are on the ledger."""
     named = [{"system": IDENTITY_SYSTEM, "value": who.identity.hex()}]

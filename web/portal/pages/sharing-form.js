@@ -78,6 +78,7 @@ class Form extends Part {
           </select></label>` : nothing}
       <h3>${t("sharing.form.effect")}</h3>
       ${this.#preview()}
+      <p class="soft">${t("sharing.form.operators")}</p>
     </div>`;
   }
 

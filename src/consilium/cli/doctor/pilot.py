@@ -84,6 +84,7 @@ def gaps(node: ExaminedNode) -> list[Gap]:
     """Return what the member lacks of the guide's list, and what could not be checked."""
     return [
         *_setting_gaps(node.config),
+        *_token_gaps(node),
         *_secret_gaps(node.config),
         *_registration_gaps(node, node.registrations),
         *_network_gaps(node),
@@ -118,6 +119,13 @@ def _setting_gaps(config: Config) -> Iterator[Gap]:
         section, key = setting.split(".")
         if not getattr(getattr(config, section), key):
             yield Gap(f"Set [{section}] {key}, because otherwise {consequence}.")
+
+
+def _token_gaps(node: ExaminedNode) -> Iterator[Gap]:
+    """Only `--pilot` demands the token, so that an upgrade does not make an earlier pilot's `doctor` fail."""
+    if not node.config.rpc.require_token:
+        instruction = "Set [rpc] require_token, because otherwise any local program can see who treats whom."
+        yield Gap(instruction, node.is_pilot)
 
 
 def _secret_gaps(config: Config) -> Iterator[Gap]:

@@ -108,7 +108,8 @@ async def issue(
     """Issue a credential as the node's institution, which must be an issuer and not the subject's employer.
 
     For break-glass access, a licence must be bound to a key that only its holder controls. Verify the holder's
-    identity first.
+    identity first. A part2 credential tells every member what its subject's records are about, so prefer the setting
+    intake.part2_programmes.
     """
     holder, proof_credential_id = (None, None) if bound is None else bound
     credential_id, commit_result = await credentialing.issue(

@@ -85,7 +85,7 @@ def render_status(node_status: Mapping[str, Any], block_rate: BlockRate) -> Rend
         ("pending transactions", node_status["mempool"]["pending"]),
         ("records stored", vault.get("envelopes", "-")),
         ("replication", node_status.get("replication", {}).get("note") or "complete"),
-        ("free disk space", f"{storage.get('free', 0) / GIB:.1f} GiB"),
+        ("free disk space", f"{storage['free'] / GIB:.1f} GiB" if "free" in storage else "-"),
         *((f"failing: {failure['part']}", failure["reason"]) for failure in node_status["failing"]),
     ]
     return Group(

@@ -39,6 +39,7 @@ NEVER_WAIT: Final = frozenset(
         "node.newest",
         "node.status",
         "rpc.discover",
+        "staff.programmes",
         "vault.get",
         "vault.put",
         # These name the transaction or position that they need, and the node waits for it.

@@ -135,6 +135,15 @@ class IntakeSection(Section, frozen=True):
             "(docs/concepts/classification.md). Empty: none.",
         ),
     ] = ""
+    part2_programmes: Annotated[
+        list[Annotated[str, Meta(pattern=r"\A(institution|[0-9a-f]{32})\Z")]],
+        Meta(
+            max_length=4_096,
+            description='The addiction treatment programmes under 42 CFR Part 2: "institution" for the whole member, '
+            "or the ids of a programme's practitioners (docs/concepts/classification.md). Unlike a credential, this "
+            "tells other members nothing.",
+        ),
+    ] = []
     screen_letters: Annotated[
         bool,
         Meta(

@@ -167,6 +167,13 @@ class RpcSection(Section, frozen=True):
     token_file: Annotated[
         Text, Meta(description="The file with the bearer token for privileged methods; mode 0600.")
     ] = "rpc.token"
+    require_token: Annotated[
+        bool,
+        Meta(
+            description="Show the whole ledger and the metrics only to callers with the token. Others get the portal "
+            "listener's answers (docs/guides/operators/portal-listener.md)."
+        ),
+    ] = False
     tls_certificate: Annotated[
         str, Meta(max_length=1_024, description="The PEM certificate chain. Empty: plain HTTP.")
     ] = ""

@@ -1,7 +1,7 @@
 """Detect authors that are 42 CFR Part 2 programmes, whose records are substance use records by law.
 
-The status comes from a ledger credential, not from an import option. The credential belongs to the institution, or
-to a practitioner whose ledger identity appears in the file.
+The status comes from the node's setting `intake.part2_programmes` or from a ledger credential, not from an import
+option. It belongs to the institution, or to a practitioner whose ledger identity appears in the file.
 """
 
 from __future__ import annotations
@@ -26,9 +26,12 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.transaction import identity_of
 from consilium.runtime.batching import WAITING_CALLS_MAX, Batcher
+from consilium.runtime.cache import ExpiringCache
 
 PART2: Final = "part2"
 IDENTITIES_MAX: Final = 10_000
+DECLARED_METHOD: Final = "staff.programmes"
+DECLARED_LIFE_S: Final = 10.0
 _VALID_RESULTS: Final = (None, "credential.unknown")
 """`credential.unknown` counts as valid, because certified state lags one block behind a new credential."""
 _PRACTITIONERS: Final = ("Practitioner", "PractitionerRole")
@@ -46,6 +49,25 @@ class IssuedCredentials:
         self._rpc = rpc
         self._cache: dict[bytes, tuple[Bookmark, set[bytes]]] = {}
         self._lookups = Batcher(self._look_up, WAITING_CALLS_MAX, "rpc.busy")
+        self._declared: ExpiringCache[str, list[str]] = ExpiringCache(1, DECLARED_LIFE_S)
+
+    async def is_declared(self, identity: bytes) -> bool:
+        """Return whether the node's configuration names an identity as a programme. Raises Refused `rpc.*`.
+
+        The node is the only source, so that gateways, commands and the SDK cannot disagree.
+        """
+        if (declared_ids := self._declared.get(DECLARED_METHOD)) is None:
+            try:
+                # With the token, the first node is the member's own. Another node would not know its programmes.
+                declared_ids = await self._rpc.ask(
+                    DECLARED_METHOD, {}, list[str], privileged=self._rpc.has_token
+                )
+            except Refused as refusal:
+                if refusal.code != "rpc.unknown_method":
+                    raise
+                declared_ids = []  # An earlier release has no such setting.
+            self._declared[DECLARED_METHOD] = declared_ids
+        return identity.hex() in declared_ids
 
     async def of(self, identity: bytes) -> set[bytes]:
         """Return the ids of an identity's credentials, whether or not they are still valid."""
@@ -94,9 +116,10 @@ class Part2Lookup:
         )
 
     async def is_program(self, identity: bytes) -> bool:
-        """Return whether an institution or a practitioner has a valid Part 2 credential."""
+        """Return whether an institution or a practitioner is a declared programme or has a valid credential."""
         if identity not in self._status_by_identity:
-            self._status_by_identity[identity] = await self._holds_valid(identity)
+            is_declared = await self._issued_credentials.is_declared(identity)
+            self._status_by_identity[identity] = is_declared or await self._holds_valid(identity)
         return self._status_by_identity[identity]
 
     async def _holds_valid(self, identity: bytes) -> bool:

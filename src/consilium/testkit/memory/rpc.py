@@ -36,6 +36,7 @@ GENERIC_METHODS = (
     "rooms.hear",
     "rooms.relays",
     "rooms.say",
+    "staff.programmes",
 )
 """The methods that have no function of their own in `RpcClient`."""
 
@@ -94,6 +95,7 @@ class MemoryRpcClient:
         self._own_writes = OwnWrites()
         self.urls = ("direct",)
         self.tls = None
+        self.has_token = True
         self.calls: list[str] = []
         self.fail: dict[str, list[BaseException]] = {}
         """Errors to raise instead of responding, queued by method name."""

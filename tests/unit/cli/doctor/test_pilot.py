@@ -14,7 +14,7 @@ from consilium.node.backup.keys import create_recovery_key
 
 SETTINGS = {
     "node": {"strict": True, "require_hybrid_calls": True, "require_hybrid_tls": True},
-    "rpc": {"portal_port": 7400},
+    "rpc": {"portal_port": 7400, "require_token": True},
     "custodian": {"wallet_file": "wallet", "passphrase_command": ["vault"]},
     "backup": {"target": "s3://backups/north"},
     "intake": {"screen_letters": True},
@@ -93,6 +93,16 @@ def test_each_gap_is_reported_and_strict_mode_still_starts(tmp_path, changes, ex
     write_record(node.folder, Record(preset="pilot"))
     findings = [finding.detail for finding in pilot.pilot_requirements(node)]
     assert (findings, pilot.warnings(node)) == (([warning], []) if is_refused else ([], [warning]))
+
+
+def test_only_the_pilot_option_demands_the_rpc_token(tmp_path):
+    node = member(tmp_path, rpc={"require_token": False})
+    (node.folder / RECORD_FOLDER).mkdir()
+    write_record(node.folder, Record(preset="pilot"))
+    (warning,) = pilot.warnings(node)
+    assert (list(pilot.pilot_requirements(node)), "require_token" in warning) == ([], True)
+    node.is_pilot = True
+    assert [finding.detail for finding in pilot.pilot_requirements(node)] == [warning]
 
 
 def test_a_trial_node_is_checked_only_on_request(tmp_path):

@@ -88,6 +88,7 @@ def test_plan_changes_nothing_and_says_what_apply_then_does(file):
     assert contents_of(file.parent) == contents
     config = node_config(file.with_name("node"))
     assert (config.gateway.workers, config.intake.hl7_senders[0].application) == (2, "LAB")
+    assert config.rpc.require_token
     assert roles_of(file, "omar") == ["clinician", "porter"]
     assert run("apply", file, "--wait", "1s", status=3)["waiting"][0]["for"] == "node"
 
@@ -238,6 +239,7 @@ def test_a_folder_from_node_init_is_taken_over_with_its_keys(tmp_path):
         'Set log.level to "debug".'
     ]
     assert (folder / "card.json").read_bytes() == card
+    assert not node_config(folder).rpc.require_token
 
 
 def test_the_wallets_passphrase_moves_to_a_program(tmp_path):

@@ -41,10 +41,11 @@ NEVER_RESET: Final = (
     *KEY_LOCATIONS,
     *DATA_LOCATIONS,
     *OWN_STEPS,
-    *("node.role", "node.listeners", "p2p.host", "p2p.port", "rpc.host", "rpc.port", "s3."),
+    *("node.role", "node.listeners", "p2p.host", "p2p.port", "s3."),
+    *("rpc.host", "rpc.port", "rpc.require_token"),
     *DATABASE_LOCATION,
 )
-"""The beginnings of the settings that stay if the file omits them, because the node could not work without them."""
+"""The beginnings of the settings that stay if the file omits them, because the node or its privacy needs them."""
 
 
 def create_folder(run: Run) -> None:
@@ -75,6 +76,7 @@ def _first_settings(run: Run) -> dict[str, Any]:
         "p2p.port": host_and_port(member.document.address)[1],
         "rpc.host": THIS_MACHINE,
         "rpc.port": member.settings.get("rpc", {}).get("port") or HOST_RPC_PORT,
+        "rpc.require_token": True,
         "custodian.wallet_file": WALLET_FILE,
         "custodian.passphrase_file": "" if os.environ.get(INSTITUTION_VARIABLE) else PASSPHRASE_FILE,
     }
@@ -94,6 +96,7 @@ def _make_keys(run: Run) -> None:
         raise Refused("founding.folder_taken", f"{folder}: {error.strerror}") from None
     with files.exclusive_folder_lock(folder):
         joining_node.make_keys(folder, member.document.name, endpoints, (secret, "") if secret else None)
+        set_values(folder / CONFIG_FILE, {"rpc.require_token": settings["rpc.require_token"]})
 
 
 def update_card(run: Run) -> None:
