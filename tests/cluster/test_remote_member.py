@@ -23,7 +23,7 @@ from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
 
-CLINIC, FIRST = 0, 1
+CLINIC, FIRST, ISSUER = 0, 1, 3
 PAYER_PERMISSIONS = ("claims.cover", "claims.adjudicate", "claims.pay", "claims.read")
 
 
@@ -75,6 +75,45 @@ async def test_a_remote_insurer_pays_claims_and_keeps_its_duties(tmp_path):
         ):
             insurer = page.Insurer(cluster, tmp_path / "northstar", listener_ports, rpc_port)
             await follow_the_claims(Desk(cluster, tmp_path), clinic_gateway, insurer)
+
+
+async def test_the_roles_of_a_remote_members_staff_bind_them_at_custodians(tmp_path):
+    with Reservation(3) as reservation:
+        *listener_ports, rpc_port = reservation.ports
+        reservation.yield_to_nodes()
+        async with LocalCluster(4, prepare=page.with_listeners(listener_ports)) as cluster:
+            insurer = page.Insurer(cluster, tmp_path / "northstar", listener_ports, rpc_port)
+            await admit(Desk(cluster, tmp_path), insurer)
+            await check_roles_at_custodians(cluster, insurer)
+
+
+async def check_roles_at_custodians(cluster, insurer):
+    clerk, doctor = (Wallet.create(name, "practitioner") for name in ("Clerk", "Doctor"))
+    clinic, wallets = cluster.session(CLINIC), [Wallet.create("Ada", "patient")]
+    await sdk.fhir.import_bundle(clinic, wallets[0], b'{"resourceType": "Patient"}', save=wallets.append)
+    ada, until_ms = cluster.session(CLINIC, wallets[-1]), await clinic.tip_ms() + 86_400_000
+
+    async def read(wallet):
+        session = cluster.session(CLINIC, wallet)
+        async with sdk.custodians(session) as custodians:
+            chart = await sdk.charts.read_chart(session, custodians, "TREAT", ada.identity)
+        return [record.header.fields.resource_type for record in chart]
+
+    async with insurer.gateway():
+        await insurer.catch_up()
+        for wallet in (clerk, doctor):
+            await sdk.records.enrol(insurer.session, "practitioner", wallet)
+        await cluster.wait_level()
+        await sdk.credentials.issue(
+            cluster.session(ISSUER), doctor.identity, "licence", until_ms, holder=doctor
+        )
+        await sdk.consent.grant(ada, insurer.session.identity, ["TREAT"], not_after_ms=until_ms)
+        await insurer.catch_up()
+        with pytest.raises(Refused, match=r"policy\.denied"):
+            await read(clerk)
+    assert await read(doctor) == ["Patient"]  # Her employer is unreachable, so her licence decides.
+    with pytest.raises(Refused, match=r"policy\.denied"):
+        await read(clerk)
 
 
 async def follow_the_claims(desk, clinic_gateway, insurer):

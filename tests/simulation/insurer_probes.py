@@ -43,7 +43,9 @@ BY_SCHEMA = (
     ),
 )
 """These take nothing, a secret or somebody else's signature. They get the ids that the insurer knows in every field."""
-COVERED_METHODS = frozenset((*QUERIES, *OWN_TRANSACTIONS, *BY_SCHEMA))
+FOR_MEMBERS = ("members.entries", "members.check_key", "members.blocks", "members.calls", "members.answer")
+"""These also get each patient's entries and key, and the insurer's clerk."""
+COVERED_METHODS = frozenset((*QUERIES, *OWN_TRANSACTIONS, *BY_SCHEMA, *FOR_MEMBERS))
 
 ROUTES = {
     "/rpc": "/rpc",

@@ -8,6 +8,7 @@ from functools import cache
 import pytest
 
 from consilium.node.portal.listener import Host, portal_methods, private_methods
+from consilium.node.portal.remote_members import member_methods
 from consilium.runtime.clock import NodeClock
 from tests.simulation import insurer_probes, two_networks
 from tests.support.suites import PROJECT
@@ -29,6 +30,7 @@ def results_of(mode):
 def test_every_method_that_needs_no_bearer_token_is_covered():
     listener_methods = portal_methods(NodeClock(lambda: 0), Host(None, dict))
     methods = [*listener_methods.values(), *private_methods(listener_methods).values()]
+    methods += member_methods(NodeClock(lambda: 0), dict, None).values()
     assert {
         method.name for method in methods if not method.privileged
     } - insurer_probes.COVERED_METHODS == set()

@@ -215,6 +215,22 @@ class Insurer:
             takes_token = "token" in json.dumps(schema)
             await self.ask(method["name"], queries, self.town.insurer if takes_token else None)
 
+    async def ask_as_remote_member(self):
+        town, patients = self.town, [patient.hex() for patient in self.patients]
+        keys = [bytes([prefix]) + party for prefix in range(128) for party in self.parties[:4]]
+        await self.ask(
+            "members.entries", [{"keys": [base64.b64encode(key).decode()]} for key in keys], town.insurer
+        )
+        wallets = [*map(town.world.wallets.get, NAMES), town.counsellor]
+        signers = [
+            {"signer": wallet.identity.hex(), "key": wallet.signing.public.hex()} for wallet in wallets
+        ]
+        await self.ask("members.check_key", signers, town.insurer)
+        readers = [
+            {"reader": party.hex(), "purpose": "HPAYMT", "patients": patients} for party in self.parties
+        ]
+        await self.ask("members.blocks", readers, town.insurer)
+
     async def ask_routes(self):
         for route in SERVERS[self.port]._runner.app.router.routes():
             path = probes.ROUTES.get(route.resource.canonical)
@@ -263,6 +279,7 @@ async def compare(world, has_visits):
     for insurer in insurers:
         await insurer.ask_queries(ports[insurer.port])
         await insurer.ask_routes()
+    await insurers[0].ask_as_remote_member()
     for insurer in insurers:
         rpc = town.network.session(town.north, town.insurer, port=insurer.port).rpc
         methods = (await rpc.call("rpc.discover"))["methods"]

@@ -94,9 +94,18 @@ def _make_keys(run: Run) -> None:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
         raise Refused("founding.folder_taken", f"{folder}: {error.strerror}") from None
+
+    def require_token(step: str) -> None:
+        if (
+            step == "keys"
+        ):  # The folder is still staged, so a crash cannot leave a member without the setting.
+            staged_config = folder / joining_node.STAGING_FOLDER / CONFIG_FILE
+            set_values(staged_config, {"rpc.require_token": settings["rpc.require_token"]})
+
     with files.exclusive_folder_lock(folder):
-        joining_node.make_keys(folder, member.document.name, endpoints, (secret, "") if secret else None)
-        set_values(folder / CONFIG_FILE, {"rpc.require_token": settings["rpc.require_token"]})
+        joining_node.make_keys(
+            folder, member.document.name, endpoints, (secret, "") if secret else None, require_token
+        )
 
 
 def update_card(run: Run) -> None:
