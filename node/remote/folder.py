@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from consilium.client.custody.institutions import has_left
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
 from consilium.contracts.custody import resharing
@@ -78,7 +79,13 @@ def obstacles(config: Config, member: bytes) -> list[str]:
         chain = ChainStore(_open(config, stack).chain, genesis.chain_id)
         validator_set = VALIDATORS.get(chain.state) or genesis.validator_set
         is_validator = any(validator.institution == member for validator in validator_set.validators)
-        return sorted({*(["it is a validator"] if is_validator else []), *_duties(chain, member)})
+        conditions = {
+            "it is a validator": is_validator,
+            "it still has the role custodian, so patients would not ask it about their data": has_left(
+                chain.state, member
+            ),
+        }
+        return sorted({*(text for text, applies in conditions.items() if applies), *_duties(chain, member)})
 
 
 def convert(config: Config, wallet: Wallet, database: Database) -> None:

@@ -86,6 +86,12 @@ async def test_a_clinic_with_an_observer_lists_its_disclosures_and_erases_contac
         await cluster.kill(observer)
         assert list((await patient_data.disclosures_of(ada)).errors) == [clinic.identity]
 
+        # A member that has left is not missing.
+        await decide(desk, "--remove-validator", (await cluster.clients[3].status())["node_id"])
+        await LOCAL_POLL.poll(cluster.clients[0].status, lambda status: len(status["validators"]) == 3)
+        await cluster.kill(3)
+        assert list((await patient_data.disclosures_of(ada)).errors) == [clinic.identity]
+
 
 async def test_a_payer_that_converts_keeps_its_duties_and_gets_no_more_blocks(tmp_path):
     async with cluster_with_listeners(4) as (cluster, ports):
@@ -124,6 +130,7 @@ async def test_a_payer_that_converts_keeps_its_duties_and_gets_no_more_blocks(tm
         await cluster.restart(PAYER)
         await desk.run("governance", "leaving", *at_payer)
         node_key = (await cluster.clients[PAYER].status())["node_id"]
+        await decide(desk, "--change-roles", payer_id.hex(), "--role", "author", "--yes")
         await decide(desk, "--remove-validator", node_key)
         await LOCAL_POLL.poll(cluster.clients[PAYER].status, lambda status: status["standing"]["removed"])
         await cluster.stop_node(PAYER)

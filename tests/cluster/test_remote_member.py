@@ -161,9 +161,29 @@ async def follow_the_claims(desk, clinic_gateway, insurer):
         payer = await gateway.service(*PAYER_PERMISSIONS)
         _, cleo_card = await insure(cluster, payer, "Cleo")
         cleo_card = ok(await biller.post(f"{APP}/cards", {"code": cleo_card["code"]})).json
-        ok(await biller.post(SUBMIT, claim(cleo_card, "C-1")))
-        await settle(insurer, payer, "C-1")
+        await pay_unattended(desk, insurer, biller, cleo_card)
     assert json.loads(await insurer.type("consilium node check node --json"))["height"] == 0
+
+
+async def pay_unattended(desk, insurer, biller, card):
+    """The gateway approves a claim by itself, and the insurer pays it from its account on the ledger."""
+    (insurer.node / "applications.toml").write_text(
+        '[claims.unattended]\ncurrency = "USD"\nclaim_max = "500.00"\ndaily_max = "9000.00"\n'
+    )
+    bank = ("--node", desk.node(3))
+    await desk.run("accounts", "open", "USD", "--limit", "1000", *bank)
+    await desk.run(
+        "accounts", "transfer", "500", "USD", "--to", insurer.session.identity.hex(), "--yes", *bank
+    )
+    ok(await biller.post(SUBMIT, claim(card, "C-1")))
+    await LOCAL_POLL.poll(
+        lambda: biller.get(f"{APP}/claims/C-1"), lambda reply: reply.json["state"] == "granted"
+    )
+    await insurer.catch_up()
+    await insurer.type("consilium claims pay --all --from USD --node node")
+    await insurer.catch_up()
+    assert ok(await biller.get(f"{APP}/claims/C-1")).json["state"] == "paid"
+    assert "400.00" in await insurer.type("consilium accounts balance --node node")
 
 
 async def bill_a_visit(clinic_gateway, biller, patient, card):

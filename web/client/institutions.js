@@ -67,7 +67,7 @@ export async function nodesElsewhere(session, institutions) {
 }
 
 /**
- * Returns the ids of the validators' institutions, and of every other active member.
+ * Returns the ids of the validators' institutions, and of every other active member. A custodian whose validator was removed has left.
  * @param {import("./session.js").Session} session @param {{institution: string}[]} validators
  * @returns {Promise<Set<string>>}
  */
@@ -75,6 +75,9 @@ export async function allMembers(session, validators) {
   const members = new Set(validators.map((validator) => validator.institution));
   const listed = await session.rpc.call("institutions.list").catch((error) => (error.code === "rpc.unknown_method" ? [] : Promise.reject(error)));
   const others = listed.filter((id) => !members.has(id));
-  const identities = await Promise.all(others.map((id) => session.state("identity", id)));
-  return new Set([...members, ...others.filter((_, index) => identities[index]?.status === "active")]);
+  const isMember = await Promise.all(others.map(async (id) => {
+    const [identity, departure] = await Promise.all([session.state("identity", id), session.state("departure", id)]);
+    return identity?.status === "active" && !(departure?.is_removed && identity.roles.includes("custodian"));
+  }));
+  return new Set([...members, ...others.filter((_, index) => isMember[index])]);
 }

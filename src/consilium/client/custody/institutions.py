@@ -10,7 +10,9 @@ from consilium.client.rpc import RpcClient
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.people import identity as identities
+from consilium.contracts.people.departures import DEPARTURES, departure
 from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
 
 STATUS_TIMEOUT_S: Final = 3.0
 """How long `probe` waits for the next answer."""
@@ -49,14 +51,26 @@ async def discover(rpc: RpcClient, role: identities.Role | None = None) -> dict[
 
 
 async def all_members(rpc: RpcClient) -> dict[bytes, RpcClient]:
-    """Return the clients of `discover`, followed by one for each active member that runs no validator."""
+    """Return the clients of `discover`, followed by one for each active member that runs no validator.
+
+    A custodian whose validator was removed has left the network. A member that stays gives up that role.
+    """
     clients = await discover(rpc)
     others = [institution for institution in await institutions_of(rpc) if institution not in clients]
-    raw_identities = await rpc.states([identities.IDENTITIES.key(institution) for institution in others])
-    for institution, raw in zip(others, raw_identities, strict=True):
-        if raw is not None and (identity := identities.IDENTITIES.decode(raw)).status == "active":
+    keys = [slot.key(institution) for institution in others for slot in (identities.IDENTITIES, DEPARTURES)]
+    state = dict(zip(keys, await rpc.states(keys), strict=True))
+    for institution in others:
+        identity = identities.IDENTITIES.get(state, institution)
+        if identity is not None and identity.status == "active" and not has_left(state, institution):
             clients[institution] = ProxyClient(rpc, institution, identity.encryption_key)
     return clients
+
+
+def has_left(state: StateReader, institution: bytes) -> bool:
+    """Return whether patients should no longer ask an institution that runs no validator about their data."""
+    return departure(state, institution).is_removed and identities.has_role(
+        state, institution, identities.CUSTODIAN
+    )
 
 
 async def node_of(rpc: RpcClient, institution: bytes) -> RpcClient | None:
