@@ -74,7 +74,7 @@ ROUTES = {
 """A path for each route of a node."""
 
 _CHANGING_NAMES = re.compile(
-    r"(.*_)?(height|hash|ms|s)|cursor|next|index|view|phase|primary|transaction|id|statements"
+    r"(.*_)?(height|hash|ms|s)|cursor|next|index|view|phase|primary|transaction|id|answers"
 )
 """The fields that hold heights, hashes and times, or a position in consensus."""
 
@@ -119,6 +119,8 @@ def example_of(schema, definitions, known_id, time_ms, name=""):
         return False
     if schema.get("contentEncoding") == "base64":
         return base64.b64encode((known_id * 8)[: max(1, schema.get("minLength", 0) * 3 // 4)]).decode()
+    if name == "purpose":
+        return "TREAT"
     candidates = (known_id.hex(), known_id.hex() * 2, known_id.hex() * 4, "TREAT", "claims")
     return next(text for text in candidates if re.search(schema.get("pattern", ""), text))
 

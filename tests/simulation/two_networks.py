@@ -8,6 +8,7 @@ Usage: `python -m tests.simulation.two_networks stay-home|visit|care`. It prints
 
 import asyncio
 import base64
+import itertools
 import json
 import re
 import sys
@@ -27,9 +28,12 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.access import accounting
 from consilium.contracts.access.consent import EVERYBODY
 from consilium.contracts.kernel.classes import SUBSTANCE_USE
+from consilium.contracts.kernel.keys import RECORD, TREATING
 from consilium.contracts.records.records import PATIENTS
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
+from consilium.ledger.receipt_format import decode_receipt
+from consilium.ledger.trie_proof import key_hash
 from consilium.node.rpc.server import RpcServer
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.simulation import runner
@@ -251,8 +255,9 @@ class Insurer:
             outcome = await session.rpc.wait(transaction, certified=True)
             self.answers[f"{label} decision"] = probes.unpacked(outcome.leaf.results[0])
             receipt = await session.rpc.verdict_receipt(transaction)
+            signature = session.wallet.signing.sign(access.release_digest(session.chain_id, transaction, 0))
             attempts = {
-                "release": session.rpc.release(transaction, 0, asked.signature),
+                "release": session.rpc.release(transaction, 0, signature),
                 "extension": session.rpc.extend_receipt(receipt),
                 "accounting": disclosures.consult(session, patient),
                 "log": patient_data.staff_reads_of(session, patient),
@@ -266,6 +271,15 @@ class Insurer:
         await self.town.network.pause(5)
         await self.ask("events.list", [{"subject": session.identity.hex(), "limit": 999}], self.town.insurer)
         self.called.update(probes.OWN_TRANSACTIONS)
+
+
+async def is_in_aimed_proof(town, hidden_key):
+    """Request the proof of a public key whose hash begins like that of a hidden key, and look among its neighbours."""
+    target = key_hash(hidden_key)
+    public_keys = (RECORD + number.to_bytes(16, "big") for number in itertools.count())
+    nearby_key = next(key for key in public_keys if key_hash(key)[:2] == target[:2])
+    receipt = await town.at_listener(town.insurer).rpc.state_receipt(nearby_key)
+    return target in decode_receipt(receipt).statement.proof.bucket
 
 
 async def compare(world, has_visits):
@@ -290,6 +304,9 @@ async def compare(world, has_visits):
         await insurer.ask_by_schema(methods)
         await insurer.ask_with_transactions()
         assert insurer.called == {method["name"] for method in methods}
+    answers["aimed proof"] = await is_in_aimed_proof(
+        town, TREATING + world.identity("Ada") + town.clinic.identity
+    )
     answers["control"] = len(await town.north.rpc.events(subject=world.identity("Ada")))
     return answers
 
