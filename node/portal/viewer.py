@@ -269,7 +269,7 @@ def _patients_in_query(params: Any, state: StateReader) -> list[bytes]:
 
 
 def _labels_programme(event: Event) -> bool:
-    """Return whether an event says that somebody treats addiction, which tells what their records are about."""
+    """Return whether an event names an addiction treatment programme, which shows what its records are about."""
     return (
         event.kind == ledger_credentials.ISSUED.name
         and codec.decode(event.data, ledger_credentials.IssueCredential, EVENT_BYTES_MAX).kind == "part2"
