@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import RecordLine
@@ -21,7 +22,10 @@ from consilium.ingest.reclassification.earlier_reads import earlier_reads
 from consilium.ingest.reclassification.stored_chart import StoredChart
 from consilium.ingest.reclassification.versions import PASSES, VersionWriter, content_writer
 from consilium.ingest.revisions import categories_of
-from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
+
+_AFTER_CONFLICT: Final = Retry(attempts=3, first_s=0.5)
+"""A gateway may be protecting the same records."""
 
 
 @dataclass(slots=True)
@@ -85,23 +89,21 @@ async def protect_chart(
     writer = VersionWriter(
         session, table, record, content_writer(session, patient, class_map), report_unprotected
     )
-    for pass_number in range(PASSES + 1):
+
+    async def run_pass() -> StoredChart:
         await wait_until_visible(session.rpc)
         chart = StoredChart(session, patient, class_map, table)
         await chart.load(
             RecordIndex(await chart_fingerprints(session, patient)),
             lambda names: {name: earlier_classes[name] for name in names if name in earlier_classes},
         )
-        exposed_records = chart.exposed_records()
-        try:
-            await writer.write_versions(chart, exposed_records)
-            await writer.close_old_content(chart)
-        except Refused as refusal:  # A gateway may be protecting the same records.
-            if refusal.code != "corrections.outdated" or pass_number == PASSES:
-                raise
-        else:
-            if not exposed_records:
-                break
+        await writer.write_versions(chart, chart.exposed_records())
+        await writer.close_old_content(chart)
+        return chart
+
+    for _ in range(PASSES + 1):
+        if not (chart := await _AFTER_CONFLICT.call(run_pass, "corrections.outdated")).exposed_records():
+            break
     if protection.later_ids:
         new_bundle_ids = {
             line.bundle for line in chart.lines.values() if line.record in protection.categories
