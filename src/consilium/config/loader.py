@@ -15,6 +15,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import date
 from functools import cache
@@ -202,8 +203,17 @@ def _section(
 def value_of(field: msgspec.structs.FieldInfo, text: str) -> Any:
     """Parse a key's value from text, with commas between list items. Raises msgspec.ValidationError."""
     is_list = isinstance(field.default_factory, type) and issubclass(field.default_factory, list)
-    value: Any = [part.strip() for part in text.split(",") if part.strip()] if is_list else text
-    return msgspec.convert(value, field.type, strict=False)
+    return msgspec.convert(_items_of(text) if is_list else text, field.type, strict=False)
+
+
+def _items_of(text: str) -> Any:
+    """Parse a TOML array, or items with commas between them. Only an IPv6 address may begin with a bracket."""
+    if not re.match(r"\s*\[(?![0-9a-fA-F.]*:[0-9a-fA-F.]*:)", text):
+        return [part.strip() for part in text.split(",") if part.strip()]
+    try:
+        return tomllib.loads(f"items = {text}")["items"]
+    except (tomllib.TOMLDecodeError, RecursionError):
+        raise msgspec.ValidationError('Expected a list such as a,b or ["a", "b"]') from None
 
 
 def _convert(

@@ -367,10 +367,8 @@ def _people(
     directory_roles: frozenset[str],
 ) -> tuple[list[StaffEntry], list[str]]:
     titles_by_role = {name: role.title for name, role in {**shipped_roles(), **own_roles}.items()}
-    entries = {
-        f"{file.place('staff.people')}: person {number}": entry
-        for number, entry in enumerate(staff.people, 1)
-    }
+    people_place = file.place("staff.people")
+    entries = {f"{people_place}: person {number}": entry for number, entry in enumerate(staff.people, 1)}
     notes = []
     if staff.file:
         rows, unused_columns = read_spreadsheet(path_in(file, staff.file), titles_by_role)

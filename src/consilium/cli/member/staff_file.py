@@ -23,13 +23,29 @@ SPELLINGS: Final = {
     "login": ("login", "username", "user", "subject"),
     "name": ("name", "full name", "display name"),
     "roles": ("roles", "role"),
-    "active": ("active", "enabled", "status"),
     "id": ("practitioner", "practitioner id"),
 }
 """The accepted names of each column. A column `id` is usually an employee number, so it is not among them."""
+ACTIVE_COLUMNS: Final = ("active", "enabled", "status", "aktiv")
+INACTIVE_COLUMNS: Final = (
+    *("inactive", "disabled", "suspended", "deactivated", "blocked", "deleted", "terminated", "archived"),
+    *("inaktiv", "deaktiviert", "gesperrt"),
+)
+"""The columns in which `yes` suspends a person. A status column's name may have a prefix such as `account`."""
+_STATUS_PREFIX: Final = re.compile(r"^(?:is|account|user|employee|employment|konto)*")
+_STATUS_HINT: Final = re.compile(
+    r"a[ck]tiv(?!it)|abled|status|suspen|(?<!b)locked|blocked|lockout|delet|terminat|archiv|expir|gesperrt|austritt"
+    r"|accountcontrol|accountlock|leav(?:er|ing|edate)|left|(?:end|exit|last|leave)(?:date|day)|validuntil|employed"
+)
+"""Parts of the name of a column that may say who has left."""
+_YES_OR_NO_WORDS: Final = {
+    **dict.fromkeys(("yes", "y", "true", "1", "x", "ja", "wahr"), True),
+    **dict.fromkeys(("no", "n", "false", "0", "nein", "falsch"), False),
+}
 ACTIVE_WORDS: Final = {
-    **dict.fromkeys(("yes", "y", "true", "1", "x", "active", "enabled", "ja", "wahr"), True),
-    **dict.fromkeys(("no", "n", "false", "0", "inactive", "disabled", "left", "nein", "falsch"), False),
+    **_YES_OR_NO_WORDS,
+    **dict.fromkeys(("active", "enabled", "aktiv"), True),
+    **dict.fromkeys(("inactive", "disabled", "left", "suspended", "terminated", "inaktiv"), False),
 }
 _ONE_LINE: Final = r"^[^\x00-\x1f\x7f]*$(?!\n)"
 
@@ -74,16 +90,48 @@ def read_spreadsheet(
     }
     if "login" not in indexes:
         raise Refused("config.malformed", f"{path}: expected a header with the columns login, name and roles")
+    unused_indexes = [index for index in range(len(table.names)) if index not in indexes.values()]
+    status_columns = _status_columns(path, {index: table.names[index] for index in unused_indexes})
     roles_by_spelling = _roles_by_spelling(titles_by_role)
     people = {}
     for line_number, cells in table.rows:
         place = f"{path}: line {line_number}"
         try:
             values = {field: unescape_formula(cells[index]) for field, index in indexes.items()}
-            people[place] = _entry(values, roles_by_spelling)
+            statuses = [
+                _is_active(table.names[index], cells[index], yes_is_active=yes_is_active)
+                for index, yes_is_active in status_columns.items()
+            ]
+            people[place] = _entry(values, roles_by_spelling, is_active=all(statuses))
         except ValueError as error:
             raise Refused("config.invalid_value", f"{place}: {error}") from None
-    return people, [name for index, name in enumerate(table.names) if index not in indexes.values()]
+    return people, [table.names[index] for index in unused_indexes if index not in status_columns]
+
+
+def _status_columns(path: Path, names_by_index: Mapping[int, str]) -> dict[int, bool]:
+    """Return for each status column whether `yes` means active. Refuse a column that only looks like a status."""
+    columns = {}
+    for index, name in names_by_index.items():
+        compact_name = csv_reader.column_key(name).replace("_", "")
+        if (status_name := _STATUS_PREFIX.sub("", compact_name)) in (*ACTIVE_COLUMNS, *INACTIVE_COLUMNS):
+            columns[index] = status_name in ACTIVE_COLUMNS
+        elif _STATUS_HINT.search(compact_name):
+            raise Refused(
+                "config.malformed",
+                f"{path}: the column {name[:80]!r} may say who has left, but its meaning is unknown. "
+                "Delete it, and write yes or no in a column `active`",
+            )
+    return columns
+
+
+def _is_active(column_name: str, cell: str, *, yes_is_active: bool) -> bool:
+    """Read a status. Raises ValueError."""
+    status = cell.casefold()
+    if not yes_is_active and status in ("", *_YES_OR_NO_WORDS):  # Such a column marks only the exceptions.
+        return not _YES_OR_NO_WORDS.get(status, False)
+    if status not in ACTIVE_WORDS:  # An empty cell could mean either, if the others have a cross.
+        raise ValueError(f"expected yes or no in the column `{column_name[:80]}`, not {status[:40]!r}")
+    return ACTIVE_WORDS[status]
 
 
 def _roles_by_spelling(titles_by_role: Mapping[str, str]) -> dict[str, str]:
@@ -109,11 +157,8 @@ def _check_login(login: str) -> None:
         )
 
 
-def _entry(values: Mapping[str, str], roles_by_spelling: Mapping[str, str]) -> StaffEntry:
+def _entry(values: Mapping[str, str], roles_by_spelling: Mapping[str, str], *, is_active: bool) -> StaffEntry:
     _check_login(values["login"])
-    status = values.get("active", "yes").casefold()
-    if status not in ACTIVE_WORDS:  # An empty cell could mean either, if the others have a cross.
-        raise ValueError(f"expected yes or no in the column `active`, not {status[:40]!r}")
     roles: list[str] = []
     for part in re.split(r"[,;|\n]", values.get("roles", "")):
         words = [part] if csv_reader.column_key(part) in roles_by_spelling else part.split()
@@ -125,7 +170,7 @@ def _entry(values: Mapping[str, str], roles_by_spelling: Mapping[str, str]) -> S
         "login": values["login"],
         "name": " ".join(values.get("name", "").split()),
         "roles": roles,
-        "active": ACTIVE_WORDS[status],
+        "active": is_active,
         "id": values.get("id", "").lower(),
     }
     return msgspec.convert(fields, StaffEntry)

@@ -269,7 +269,8 @@ def set_keys(
     Changes apply at the next start. On SIGHUP, a running node applies changes to its peers, logging, and the RPC
     server's host names, limits and certificate.
 
-    docs/reference/configuration.md lists the keys. Separate list items with commas: rpc.hosts=a.example,b.example.
+    docs/reference/configuration.md lists the keys. Separate list items with commas (rpc.hosts=a.example,b.example),
+    or write a TOML array.
     """
     new_settings = dict(change.partition("=")[::2] for change in changes if "=" in change)
     if len(new_settings) != len(changes):

@@ -27,6 +27,7 @@ from joserfc.jwk import KeySet, OctKey
 from joserfc.jwt import JWTClaimsRegistry
 
 from consilium.formats import signed_tokens
+from consilium.formats.fhir.display import mapping
 from consilium.gateway.smart.clients import BASIC_METHOD, POST_METHOD
 from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_body, read_object
 from consilium.gateway.smart.scopes import OFFLINE
@@ -255,6 +256,14 @@ class OpenIdProvider:
         """Read the groups from an ID token's claims, or else from UserInfo. Providers omit an empty list."""
         if not self._groups_claim:
             return None
+        if claims.get(self._groups_claim) is None and self._groups_claim in mapping(
+            claims.get("_claim_names")
+        ):
+            raise Refused(
+                "smart.login_failed",
+                "the identity provider has left out this user's groups, as Entra does beyond 200 groups. "
+                "Let it send only the groups that are assigned to this application",
+            )
         url = (await self._provider_metadata()).get("userinfo_endpoint")
         if claims.get(self._groups_claim) is None and isinstance(url, str):
             claims = await self._user_info(url, _text(tokens.get("access_token")), subject)

@@ -36,6 +36,33 @@ def test_ordinary_variations_give_the_same_people(tmp_path, text, encoding):
     assert read(tmp_path, text.encode(encoding)) == (PEOPLE, [])
 
 
+@pytest.mark.parametrize(
+    ("header", "active_cells", "inactive_cells"),
+    [
+        ("accountEnabled", "True", "False"),
+        ("Account Disabled", "FALSE", "TRUE"),
+        ("is_active", "1", "0"),
+        ("Employment status", "Active", "Terminated"),
+        ("gesperrt", "", "x"),
+        ("Status,Enabled", "Active,yes", "Active,no"),
+    ],
+)
+def test_any_status_column_suspends_a_person(tmp_path, header, active_cells, inactive_cells):
+    people, unused_columns = read(
+        tmp_path, f"login,{header}\ngrace,{active_cells}\nomar,{inactive_cells}\n".encode()
+    )
+    assert ([person.active for person in people], unused_columns) == ([True, False], [])
+
+
+@pytest.mark.parametrize(
+    "header",
+    ["userAccountControl", "Termination date", "End Date", "accountExpires", "LockedOut", "Austritt"],
+)
+def test_a_column_that_may_say_who_has_left_is_refused(tmp_path, header):
+    with pytest.raises(Refused, match="may say who has left"):
+        read(tmp_path, f"login,active,{header}\nomar,yes,514\n".encode())
+
+
 def test_unused_columns_are_reported(tmp_path):
     assert read(tmp_path, b"ID,login,Ward\n4711,grace,3\n") == ([StaffEntry("grace")], ["ID", "Ward"])
 

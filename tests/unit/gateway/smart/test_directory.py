@@ -60,6 +60,12 @@ async def test_groups_give_roles_at_each_login_and_each_check(north):
     assert roles_of(north) == ()
 
 
+async def test_a_token_that_only_points_to_its_groups_is_refused_with_the_cause(north):
+    north.provider.claims = {"_claim_names": {"groups": "src1"}}
+    response = await north.authorize()
+    assert "beyond 200 groups" in response.error_description
+
+
 async def test_a_user_without_a_mapped_group_is_not_even_enrolled(north):
     for groups in (["choir"], [], None, [7], ["other/pharmacy"]):
         north.provider.claims = {"groups": groups}
