@@ -27,6 +27,7 @@ from consilium.node.membership.addresses import (
     KINDS as ADDRESS_KINDS,
     LIMITS as ADDRESS_LIMITS,
 )
+from consilium.node.membership.moves import CAPABILITY as MOVES, LIMITS as MOVE_LIMITS
 from consilium.node.membership.recovery_peers import (
     CAPABILITY as OPERATORS,
     KINDS as RECOVERY_KINDS,
@@ -47,7 +48,13 @@ from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.threads import AGREEMENT, own_threads
 
 LIMITS: Final[dict[int, int]] = (
-    KERNEL_LIMITS | CUSTODY_LIMITS | LETTER_LIMITS | CALL_LIMITS | OPERATOR_LIMITS | ADDRESS_LIMITS
+    KERNEL_LIMITS
+    | CUSTODY_LIMITS
+    | LETTER_LIMITS
+    | CALL_LIMITS
+    | OPERATOR_LIMITS
+    | ADDRESS_LIMITS
+    | MOVE_LIMITS
 )
 """The size limit in bytes of every message kind. The mesh rejects unlisted kinds."""
 RECONNECT_MAX_S: Final = 1.0
@@ -79,7 +86,7 @@ def build_mesh(
         handler=handler,
         policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
         about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS} {COPIES} "
-        f"{HYBRID} {OPERATORS} {ADDRESSES} {LISTINGS} {HEADERS}{pruning}",
+        f"{HYBRID} {OPERATORS} {ADDRESSES} {MOVES} {LISTINGS} {HEADERS}{pruning}",
     )
 
 
@@ -117,6 +124,9 @@ async def dispatch(
     elif message_kind in ADDRESS_KINDS:
         with failing_parts.isolate("addresses from peers", MEANT_FOR_PEERS):
             services.addresses.handle(peer, message_kind, body)
+    elif message_kind == Kind.MOVES:
+        with failing_parts.isolate("addresses from peers", MEANT_FOR_PEERS):
+            services.moves.handle(peer, body)
     elif message_kind in SNAPSHOT_KINDS:
         with failing_parts.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
             await kernel.snapshots.handle(peer, message_kind, body)

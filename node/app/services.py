@@ -30,6 +30,7 @@ from consilium.node.membership.keys import node_key
 from consilium.node.membership.keys.activation import KeyActivation
 from consilium.node.membership.keys.expiry import ExpiryWatch
 from consilium.node.membership.licences import LicenceWatch
+from consilium.node.membership.moves import MoveExchange
 from consilium.node.metrics.registry import Metrics
 from consilium.node.services.proxy.forwarding import InstitutionCalls
 from consilium.node.services.restrictions.service import PendingRestrictions
@@ -89,6 +90,16 @@ class Services:
             validator_keys=lambda: validators().keys,
             newest_key=lambda key: newest_key(store.state, key),
             names=members.names,
+            config=current_config,
+            reload=reload_peers,
+        )
+        self.moves = MoveExchange(
+            node_key=resources.key,
+            chain_id=resources.genesis.chain_id,
+            peers=kernel.peers,
+            capabilities_of=mesh.about_peer,
+            validator_keys=lambda: validators().keys,
+            newest_key=lambda key: newest_key(store.state, key),
             config=current_config,
             reload=reload_peers,
         )
@@ -178,6 +189,7 @@ class Services:
             Service("rule watch", kernel.rule_watch.run),
             self.invitations.job(),
             *self.addresses.jobs(),
+            *self.moves.jobs(),
             self.admission.job(),
             kernel.recovery.job(),
             *self.institution.jobs(),

@@ -2,7 +2,7 @@
 
 Suppose that North invites Lake, and Harbour invites Ridge. Lake and Ridge know only the founders' addresses, so neither
 can dial the other. Each validator therefore signs its own address, and its peers pass that statement on to validators
-that lack it. A node saves such an address in its peers file, and never replaces one that it already has.
+that lack it. A node saves such an address in its peers file. Only a move (`moves`) replaces one that it has.
 """
 
 from __future__ import annotations

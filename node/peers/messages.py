@@ -45,7 +45,7 @@ class Kind(IntEnum):
     """The first byte of every message between nodes.
 
     All numbers are assigned here, so that none is used twice. Custody and the services declare the bodies and size
-    limits of kinds 13 to 15, 20 to 29, 40 and 41 in their own modules.
+    limits of kinds 13 to 15, 18, 20 to 29, 40 and 41 in their own modules.
     """
 
     CONSENSUS = 1
@@ -65,6 +65,7 @@ class Kind(IntEnum):
     ADDRESS_RESPONSE = 15
     HEADER = 16
     ANCESTRY = 17
+    MOVES = 18
     ENVELOPE_REQUEST = 20
     ENVELOPE_PIECE = 21
     LETTER_ASK = 22

@@ -35,6 +35,7 @@ from consilium.node.membership.invitations.invitee_store import InvitationStore,
 from consilium.node.membership.invitations.progress import Ledger, Progress, progress
 from consilium.runtime import files
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.net.ports import LOOPBACK
 from consilium.runtime.retry import LOCAL_WAIT
 
 STATUS_S: Final = 5.0
@@ -90,7 +91,7 @@ def own_address(config: Config) -> str:
         raise Refused("founding.bad_address", f"{path} does not exist; pass --address")
     address = ceremony.read_card(path).address
     host, _ = host_and_port(address)
-    return f"{host}:{config.p2p.port}" if host == THIS_MACHINE and config.p2p.port else address
+    return f"{host}:{config.p2p.port}" if host in (THIS_MACHINE, LOOPBACK) and config.p2p.port else address
 
 
 async def rules_of(config: Config) -> dict[str, int]:

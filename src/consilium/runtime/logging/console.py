@@ -13,6 +13,8 @@ SENTENCES: Final[Mapping[str, str]] = {
     "node.waiting": "waiting for {whom}: {reachable} of {validators} validators reachable, {needed} are needed",
     "node.deciding": "{reachable} of {validators} validators reachable: the network has a quorum",
     "node.stopping": "stopping",
+    "node.peer_moved": "{peer} has moved to {address}",
+    "node.peer_move_ignored": "{peer} has moved to {address}; correct its entry in consilium.toml",
     "node.address_learned": "learned the address of {peer}: {address}",
     "node.key_taken": "switched to a new node key: {key}",
     "node.wallet_taken": "switched to the institution's new signing key: {key}",

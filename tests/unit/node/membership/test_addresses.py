@@ -13,7 +13,7 @@ from consilium.config.loader import Peer, load_config, write_config
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import VALIDATORS_MAX
-from consilium.node.membership import addresses
+from consilium.node.membership import addresses, moves
 from consilium.node.membership.addresses import AddressExchange, SignedAddress, SignedAddresses, sign_address
 from consilium.node.membership.genesis import ceremony
 from consilium.node.peers.messages import Kind
@@ -30,20 +30,21 @@ class Node:
         self.folder.mkdir()
         write_config(self.folder / CONFIG_FILE, {})
         self.node_key = files.create_node_key(self.folder / "node.key")
-        self.key, self.capabilities = self.node_key.public, addresses.CAPABILITY
+        self.key, self.capabilities = self.node_key.public, f"{addresses.CAPABILITY} {moves.CAPABILITY}"
         self.move_to(f"{name}.example:7100")
         self.config = load_config(self.folder / CONFIG_FILE, {})
-        self.exchange = AddressExchange(
-            node_key=self.node_key,
-            chain_id=CHAIN_ID,
-            peers=SimpleNamespace(connected=self.connected, send=self.send),
-            capabilities_of=lambda key: network.by_key(key).capabilities,
-            validator_keys=lambda: network.validator_keys,
-            newest_key=lambda key: network.replaced_keys.get(key, key),
-            names=network.voted_names,
-            config=lambda: self.config,
-            reload=self.reload,
-        )
+        ports = {
+            "node_key": self.node_key,
+            "chain_id": CHAIN_ID,
+            "peers": SimpleNamespace(connected=self.connected, send=self.send),
+            "capabilities_of": lambda key: network.by_key(key).capabilities,
+            "validator_keys": lambda: network.validator_keys,
+            "newest_key": lambda key: network.replaced_keys.get(key, key),
+            "config": lambda: self.config,
+            "reload": self.reload,
+        }
+        self.exchange = AddressExchange(names=network.voted_names, **ports)
+        self.new_move_exchange = lambda: moves.MoveExchange(**ports)
 
     def move_to(self, address):
         card = ceremony.make_card("North", address, self.node_key, Wallet.create("North", "institution"))
@@ -65,9 +66,12 @@ class Node:
         )
 
     def send(self, key, kind, body):
-        assert len(body) <= addresses.LIMITS[kind]
-        self.network.messages.append((self, self.network.by_key(key), kind))
-        asyncio.get_running_loop().call_soon(self.network.by_key(key).exchange.handle, self.key, kind, body)
+        assert len(body) <= (addresses.LIMITS | moves.LIMITS)[kind]
+        self.network.messages.append((self, recipient := self.network.by_key(key), kind))
+        if kind == Kind.MOVES:
+            recipient.moves.handle(self.key, body)
+        else:
+            asyncio.get_running_loop().call_soon(recipient.exchange.handle, self.key, kind, body)
         return True
 
 
@@ -91,7 +95,9 @@ class Network:
     async def running(self):
         for node in self.nodes:
             await node.reload()
-        tasks = [asyncio.create_task(JobRunner(node.exchange.jobs()).run()) for node in self.nodes]
+            node.moves = node.new_move_exchange()
+        runners = [JobRunner([*node.exchange.jobs(), *node.moves.jobs()]) for node in self.nodes]
+        tasks = [asyncio.create_task(runner.run()) for runner in runners]
         try:
             await asyncio.sleep(SETTLE_S)
             yield
@@ -185,6 +191,57 @@ async def test_an_earlier_release_gets_no_request(network):
 async def test_a_node_without_a_card_still_passes_on_addresses(network):
     (network.north.folder / CARD_FILE).unlink()
     async with network.running():
+        assert network.ridge.address_of(network.lake) == "lake.example:7100"
+
+
+def move(node, address):
+    moves.note_former_address(node.config, ceremony.read_card(node.folder / CARD_FILE).address)
+    node.move_to(address)
+
+
+async def test_two_members_that_move_at_once_find_each_other_and_an_old_statement_changes_nothing(network):
+    async with network.running():
+        assert not (network.lake.folder / moves.FILE).exists()
+    for port in (2, 3):
+        move(network.lake, f"lake.example:{port}")
+        move(network.ridge, f"ridge.example:{port}")
+        async with network.running():
+            network.ridge.moves.handle(
+                network.north.key,
+                codec.encode(
+                    moves.Moves([moves.sign_move(network.lake.node_key, CHAIN_ID, 1, "old.example:1")])
+                ),
+            )
+            network.messages.clear()
+            await asyncio.sleep(SETTLE_S)
+            assert network.ridge.address_of(network.lake) == f"lake.example:{port}"
+            assert network.lake.address_of(network.ridge) == f"ridge.example:{port}"
+            assert network.north.address_of(network.lake) == f"lake.example:{port}"
+            assert network.messages == []
+
+
+async def test_a_move_leaves_an_address_in_the_configuration_file(network):
+    with (network.ridge.folder / CONFIG_FILE).open("a") as file:
+        file.write(f'[[p2p.peers]]\nkey = "{network.lake.key.hex()}"\naddress = "vpn.example:1"\n')
+    move(network.lake, "lake.example:2")
+    async with network.running():
+        assert network.ridge.address_of(network.lake) == "vpn.example:1"
+
+
+@pytest.mark.parametrize(
+    ("signer", "chain_id", "address"),
+    [
+        ("north", CHAIN_ID, "evil.example:1"),
+        ("lake", bytes(32), "evil.example:1"),
+        ("lake", CHAIN_ID, "lake:0"),
+    ],
+)
+async def test_an_invalid_move_is_not_followed(network, signer, chain_id, address):
+    signature = moves.sign_move(getattr(network, signer).node_key, chain_id, 5, address).signature
+    async with network.running():
+        forged_move = moves.Move(network.lake.key, 5, address, signature)
+        network.ridge.moves.handle(network.north.key, codec.encode(moves.Moves([forged_move])))
+        await asyncio.sleep(SETTLE_S)
         assert network.ridge.address_of(network.lake) == "lake.example:7100"
 
 

@@ -34,6 +34,7 @@ from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.app.dispatch import LIMITS
 from consilium.node.custody.peer_messages import EnvelopePiece, EnvelopeRequest, HoldingsAsk, RepairAsk
 from consilium.node.membership.addresses import AddressRequest, AddressResponse, SignedAddresses, sign_address
+from consilium.node.membership.moves import Moves, sign_move
 from consilium.node.peers import messages
 from consilium.node.peers.messages import (
     BLOCKS_BYTES_MAX,
@@ -145,9 +146,16 @@ ADDRESS_EXAMPLES = {
         ),
     ),
 }
-GOLDEN_FILES = {"peer_messages.json": EXAMPLES, "address_messages.json": ADDRESS_EXAMPLES}
+MOVE_EXAMPLES = {
+    "moves": (Kind.MOVES, Moves([sign_move(SigningKey(some("s", 32)), some("c", 32), 7, "lake:7100")])),
+}
+GOLDEN_FILES = {
+    "peer_messages.json": EXAMPLES,
+    "address_messages.json": ADDRESS_EXAMPLES,
+    "move_messages.json": MOVE_EXAMPLES,
+}
 """A released golden file is frozen, so later messages have a file of their own."""
-ALL_EXAMPLES = EXAMPLES | ADDRESS_EXAMPLES
+ALL_EXAMPLES = EXAMPLES | ADDRESS_EXAMPLES | MOVE_EXAMPLES
 
 
 @pytest.mark.parametrize("file_name", GOLDEN_FILES)

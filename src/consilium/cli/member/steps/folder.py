@@ -24,6 +24,7 @@ from consilium.gateway.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.invitations import joining_node
+from consilium.node.membership.moves import note_former_address
 from consilium.runtime import files
 from consilium.runtime.edited_files import read_toml
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
@@ -128,10 +129,11 @@ def update_card(run: Run) -> None:
         port = host_and_port(address)[1]
         if port != host_and_port(card.address)[1] and "port" not in run.member.settings.get("p2p", {}):
             set_values(run.folder / CONFIG_FILE, {"p2p.port": port})
+        note_former_address(run.config, card.address)
         joining_node.renew_card(run.config, run.wallet, address)
 
     run.change(f"Change the address on the node's card from {card.address} to {address}.", renew)
-    run.wait("restart", f"Restart the node, and send {run.folder / CARD_FILE} to the other members.")
+    run.wait("restart", "Restart the node, which then tells the other members its new address.")
 
 
 def update_settings(run: Run) -> None:
