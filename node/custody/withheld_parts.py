@@ -13,7 +13,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from consilium.client.crypto.envelope import reference_tag
-from consilium.client.crypto.part_tags import FILE_PATHS, MORE_CONVERTED, TAGGED, converted_tag, file_tag
+from consilium.client.crypto.part_tags import (
+    FILE_PATHS,
+    MORE_CONVERTED,
+    TAGGED,
+    converted_tag,
+    copy_tag,
+    file_tag,
+)
 from consilium.contracts.kernel.conditions import Condition, RecordFacts, meets
 from consilium.runtime.cache import BoundedCache
 
@@ -79,7 +86,7 @@ def owners_of_parts(
     while unvisited:
         part_ids = [later_version(record_id := unvisited.pop())]
         if (header := chart.get(record_id)) is not None:
-            for link in _links_from(header):
+            for link in _links_from(record_id, header):
                 part_ids += ids_by_link.pop((header.facts.institution, link), ())
         for part_id in part_ids:
             if part_id is not None and part_id not in owners:
@@ -112,7 +119,7 @@ def _untagged_files(
 
 
 def _links_to(record_id: bytes, described: Described) -> Iterator[bytes]:
-    """Yield the links by which a record can be reached as a version, a result, a file or an original."""
+    """Yield the links by which a record can be reached as a version, a result, a file, a copy or an original."""
     facts = described.facts
     yield from (b"version" + name for name in facts.instances)
     if facts.resource_type in _RESULT_TYPES:
@@ -126,8 +133,9 @@ def _links_to(record_id: bytes, described: Described) -> Iterator[bytes]:
             yield b"bundle" + described.bundle
 
 
-def _links_from(described: Described) -> Iterator[bytes]:
+def _links_from(record_id: bytes, described: Described) -> Iterator[bytes]:
     facts = described.facts
+    yield b"holds" + copy_tag(record_id)
     for name in facts.instances:
         yield from (b"version" + name, b"holds" + converted_tag(name))
     yield from (b"file" + tag for tag in facts.related)

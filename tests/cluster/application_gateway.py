@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from decimal import Decimal
+from io import BytesIO
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 from weakref import WeakKeyDictionary
@@ -91,7 +92,7 @@ class Caller:
             given["Content-Type"] = content_type or "application/json"
         if key:
             given["Idempotency-Key"] = key
-        data = body if body is None or isinstance(body, bytes | str) else _encode(body)
+        data = body if body is None or isinstance(body, bytes | str | BytesIO) else _encode(body)
         url = path if path.startswith("http") else self.url + path
         async with self.http.request(method, url, data=data, headers=given | dict(headers or {})) as response:
             return Reply(response.status, response.headers, await response.read())

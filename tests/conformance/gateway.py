@@ -107,6 +107,7 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
             (server.Subscriptions, "jobs", lambda self: []),
             (server.Inbox, "jobs", lambda self: []),
             (server.Referrals, "jobs", lambda self: []),
+            (server.Letters, "jobs", lambda self: []),
             (chart_records, "_read_own", read_own),
         ):
             stack.enter_context(mock.patch.object(owner, name, value))

@@ -108,6 +108,7 @@ async def smart_gateway(database, folder, **settings):
             mock.patch.object(server.Subscriptions, "jobs", return_value=[]),
             mock.patch.object(server.Inbox, "jobs", return_value=[]),
             mock.patch.object(server.Referrals, "jobs", return_value=[]),
+            mock.patch.object(server.Letters, "jobs", return_value=[]),
             mock.patch.object(chart_records, "_read_own", read_own),
         ):
             group.create_task(

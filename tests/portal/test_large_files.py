@@ -1,7 +1,9 @@
 """A clinician opens and releases a large document, and the patient opens and erases an uploaded file."""
 
+import asyncio
 import json
 import uuid
+from io import BytesIO
 
 import pytest
 
@@ -13,6 +15,7 @@ from consilium.client.operations.records.records import Payload, import_records
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.gateway.files.storing import Content, ContentStore
+from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import document, import_chart, open_document, open_section, pdf
 
@@ -87,3 +90,40 @@ async def test_the_patient_is_told_that_a_shared_file_stays(one_node, visitor):
     await page.get_by_text("An attached file stays").wait_for()
     records = await records_of(one_node.clients[0], one_node.patient.identity)
     assert sum(record.erased for record in records) == 1
+
+
+async def test_the_release_of_a_very_large_scan_continues_after_its_request_has_timed_out(one_node, visitor):
+    cluster, page, patient = one_node, visitor.page, one_node.patient.identity.hex()
+    subject = {"reference": f"Patient/{patient}"}
+    await import_chart(cluster, document("Old letter", "text/plain", b"Cast for four weeks."))
+    async with gateway_of(cluster, 0) as gateway, asyncio.TaskGroup() as group:
+        kim, scan = await gateway.person("Dr Kim"), b"II*\0" + bytes(70 * 1024**2)
+        headers = {"X-Security-Context": subject["reference"]}
+        upload = await kim.post("/fhir/Binary", BytesIO(scan), content_type="image/tiff", headers=headers)
+        letter = {"resourceType": "DocumentReference", "status": "current", "subject": subject}
+        attachment = {"contentType": "image/tiff", "url": f"Binary/{upload.json['id']}"}
+        letter |= {"description": "Very large scan", "content": [{"attachment": attachment}]}
+        await gateway.anchored(
+            kim, f"DocumentReference/{(await kim.post('/fhir/DocumentReference', letter)).json['id']}"
+        )
+
+        async def time_out(route):
+            """Pass the write on, and drop both connections once the gateway has begun to copy."""
+            if route.request.method != "POST":
+                return await route.continue_()
+            write = group.create_task(
+                kim.post("/fhir", route.request.post_data, content_type="application/fhir+json")
+            )
+            await LOCAL_POLL.poll(lambda: kim.get(f"/staff/copies/{patient}"), lambda reply: reply.json)
+            write.cancel()
+            return await route.abort("timedout")
+
+        await log_in(visitor, cluster, 0, "Dr Kim")
+        await visitor.turn_to(f"chart/{patient}")
+        line = await open_document(page, "Very large scan")
+        await visitor.intercept("**/fhir", time_out)
+        await line.get_by_role("button", name="Release as general").click()
+        await line.get_by_role("progressbar", name="Progress of the release").wait_for()
+        await page.get_by_text("was released").wait_for()
+        assert "ERR_TIMED_OUT" in visitor.complaints.pop()
+        assert (await kim.get(f"/fhir/{attachment['url']}", headers={"Accept": "*/*"})).body == scan

@@ -106,7 +106,7 @@ GETS: Final = {
         /apps/directory/fhir/Organization /apps/directory/fhir/Organization/{organization}
         /apps/directory/bulk/Organization.ndjson
         /staff/merges/{patient}/{other} /staff/inbox?limit=1 /staff/inbox/{item} /staff/following/{patient}
-        /staff/matches /staff/sharing/{patient}
+        /staff/matches /staff/sharing/{patient} /staff/sharing/{patient}/letters /staff/copies/{patient}
         /staff/referrals /staff/referrals/{referral} /fhir/ServiceRequest/$referrals
         /cds-services/care-plans/Patient/{patient} /staff/charts/{patient} /staff/unfinished/{patient}
         /fhir/Patient/{patient}/$everything /fhir/Patient/{patient}/$summary /fhir/Patient/{patient}/Condition
@@ -267,6 +267,7 @@ PATIENT_CALLS: Final = (
     "messages.overview",
     "prescription.inbox",
     "recovery.linked_accounts",
+    "referrals.letters",
     "referrals.list",
     "rewards.goals",
     "visit.appointments",

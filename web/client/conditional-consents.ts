@@ -29,6 +29,8 @@ interface Epoch {
 
 /** A consent to grant. Each provision has the condition at the same index. */
 export interface ConditionalConsent {
+  /** The default is a random ID. */
+  id?: string;
   provisions: object[];
   conditions: object[];
 }
@@ -47,8 +49,8 @@ export async function replaceConsents(session: Session, epochs: Epoch[], consent
   const custodians = [...new Set(epochs.flatMap((epoch) => epoch.custodians))];
   const holders = [...custodians, session.identity].slice(0, SLOTS_MAX);
   const keys: string[] = await Promise.all(holders.map(async (id) => (await session.state("identity", id)).encryption_key));
-  const grants = consents.map(({ provisions, conditions }) => {
-    const consent = newId();
+  const grants = consents.map(({ id, provisions, conditions }) => {
+    const consent = id ?? newId();
     return { consent, provisions, sealed: sealConditions(session.chainId, consent, conditions, keys) };
   });
   await session.submit([

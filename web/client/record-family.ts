@@ -4,18 +4,18 @@ import type { Line } from "./chart.js";
 import { isContent, listingId } from "./content-ids.ts";
 import type { ChartLinks } from "./record-links.ts";
 
-type Kind = "results" | "files" | "content" | "originals" | "specimens";
+type Kind = "results" | "files" | "content" | "originals" | "specimens" | "copies";
 type Rules = Record<Kind, "all" | "own" | "unshared" | "none">;
 type Part = { kind: Kind; recordIds: string[]; isOwn: boolean };
 export type Selection = Record<"taken" | "left" | "unread", string[]> & { shared: Record<string, string[]> };
 
 export const PARTS_BY_ACTION = {
-  erase: { results: "unshared", files: "unshared", content: "unshared", originals: "own", specimens: "unshared" },
-  withhold: { results: "all", files: "all", content: "all", originals: "all", specimens: "all" },
-  relabel: { results: "own", files: "own", content: "own", originals: "own", specimens: "own" },
-  move: { results: "own", files: "own", content: "own", originals: "unshared", specimens: "unshared" },
-  export: { results: "own", files: "own", content: "own", originals: "unshared", specimens: "own" },
-  replace: { results: "none", files: "none", content: "unshared", originals: "none", specimens: "none" },
+  erase: { results: "unshared", files: "unshared", content: "unshared", originals: "own", specimens: "unshared", copies: "all" },
+  withhold: { results: "all", files: "all", content: "all", originals: "all", specimens: "all", copies: "all" },
+  relabel: { results: "own", files: "own", content: "own", originals: "own", specimens: "own", copies: "none" },
+  move: { results: "own", files: "own", content: "own", originals: "unshared", specimens: "unshared", copies: "none" },
+  export: { results: "own", files: "own", content: "own", originals: "unshared", specimens: "own", copies: "none" },
+  replace: { results: "none", files: "none", content: "unshared", originals: "none", specimens: "none", copies: "all" },
 } satisfies Record<string, Rules>;
 export type Action = keyof typeof PARTS_BY_ACTION;
 
@@ -87,6 +87,9 @@ export class Family {
     for (const url of links.attachments) use("files", chart.files(recordId, url));
     for (const contentId of links.contentIds) use("content", chart.byAuthorOf(recordId, [contentId]));
     for (const url of links.mentions) use(null, chart.files(recordId, url, "Specimen"));
+    for (const letterId of links.shortened ? chart.byAuthorOf(recordId, chart.targets(recordId, links.shortened)) : []) {
+      append(this.#parts, letterId, { kind: "copies", recordIds: [...chart.versions([recordId])], isOwn: true });
+    }
     const original: Part = { kind: "originals", recordIds: [...chart.versions([recordId])], isOwn: true };
     const uploadedIds = chart.uploadedWith(recordId);
     // The patient uploaded the card and its doses together.

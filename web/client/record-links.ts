@@ -4,6 +4,8 @@ import type { Line } from "./chart.js";
 import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
 
 const ORIGINAL_TITLE = "The original of records that were made from it";
+const SHORTENED_FROM = "urn:consilium:shortened-from";
+const LETTER_NAME = /^(Composition|DocumentReference)\/[0-9a-f]{32}$/;
 const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;
 const SPECIMEN_URL = /^(.*\/)?Specimen\/[^/]+$/;
 const NARRATIVE_URL = /(?<=(?:src|href)=["'])[^"']+/g;
@@ -12,7 +14,7 @@ const MEMBER_ELEMENTS = new Map([
 ]);
 
 export type Header = Record<"resource_type" | "resource_id" | "full_url", string>;
-export type Links = { header: Header } & Record<"attachments" | "mentions" | "results" | "converted" | "contentIds", string[]>;
+export type Links = { header: Header; shortened?: string } & Record<"attachments" | "mentions" | "results" | "converted" | "contentIds", string[]>;
 
 /** Returns the strings that these keys have anywhere in a JSON value. */
 function texts(value: unknown, ...keys: string[]): string[] {
@@ -39,6 +41,12 @@ function resourceIn(text: string): Record<string, unknown> {
 const unversioned = (urls: string[]): string[] => urls.map((url) => url.split("/_history")[0]);
 const fileUrls = (urls: string[]): string[] => unversioned(urls).filter((url) => FILE_URL.test(url));
 
+/** Returns the name of the letter of which a resource is a shortened copy. */
+function originalOf({ resourceType, extension }: Record<string, unknown>): string | undefined {
+  const extensions: ({ url?: string; valueUri?: string } | null)[] = resourceType === "DocumentReference" && Array.isArray(extension) ? extension : [];
+  return extensions.find((candidate) => candidate?.url === SHORTENED_FROM && LETTER_NAME.test(candidate.valueUri ?? ""))?.valueUri;
+}
+
 /** Returns the links of a record, from its own text or from that of its listing. */
 export function linksOf(header: Header, text: string): Links {
   const [type, resource] = [header.resource_type.replace(/^ListingOf/, ""), resourceIn(text)];
@@ -52,6 +60,7 @@ export function linksOf(header: Header, text: string): Links {
     results: unversioned(texts(members, "reference")),
     converted: isOriginal ? unversioned(texts(resource.context, "reference")) : [],
     contentIds: contentIdsIn(text),
+    shortened: originalOf(resource),
   };
 }
 

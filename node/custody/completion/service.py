@@ -29,6 +29,7 @@ from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.records.records import RECORDS
 from consilium.contracts.registry import operation
+from consilium.formats.fhir.referrals import DOCUMENT_TYPES
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.ports import OperationSubmitter
@@ -242,13 +243,18 @@ class ErasureCompletion:
         is_replacement = not is_chosen and (
             follow_ups.has_coverage(erasure_id, "all-parts") or move_erasure_id(erasure_id) in named_ids
         )
-        if not erased_ids or (
-            is_replacement and not any(line.visible and is_stored_part(line.record) for line in own_lines)
+        if not erased_ids:
+            return []
+        plaintext = boxes.open_sealed(self._wallet.encryption, work.links)
+        links_by_id = msgspec.msgpack.decode(plaintext, type=dict[str, Links])
+        # A replaced record leaves only its content records, and a replaced letter also its shortened copies.
+        has_letter = any(links.header.resource_type in DOCUMENT_TYPES for links in links_by_id.values())
+        if is_replacement and not (
+            has_letter or any(line.visible and is_stored_part(line.record) for line in own_lines)
         ):
             return []
         self._charts.read(chart)
-        plaintext = boxes.open_sealed(self._wallet.encryption, work.links)
-        for hex_id, links in msgspec.msgpack.decode(plaintext, type=dict[str, Links]).items():
+        for hex_id, links in links_by_id.items():
             if (record_id := bytes.fromhex(hex_id)) in chart.lines:
                 chart.add(record_id, links)
         family = Family(chart, erased_ids)

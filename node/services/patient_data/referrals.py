@@ -1,4 +1,4 @@
-"""The call with which a patient lists her referrals at an institution, and the access that they still need."""
+"""The calls with which a patient lists her referrals and letters at an institution, and the access that they need."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import Any, Final
 
 from consilium.appkit.patient_calls import PatientCall, PatientRequest
 from consilium.contracts.people import representation
-from consilium.database import DatabaseTransaction, referrals
+from consilium.database import DatabaseTransaction, addressed_letters, referrals
 from consilium.formats.fhir.referrals import progress_of
 
-SCHEMAS: Final = (referrals.SCHEMA,)
+SCHEMAS: Final = (referrals.SCHEMA, addressed_letters.SCHEMA)
 LISTED_REFERRALS_MAX: Final = 50
 
 
@@ -44,4 +44,23 @@ def _list(transaction: DatabaseTransaction, request: PatientRequest) -> list[dic
     return views[:LISTED_REFERRALS_MAX]
 
 
-CALLS: Final = {"list": PatientCall(_list)}
+def _letters(transaction: DatabaseTransaction, request: PatientRequest) -> list[dict[str, Any]]:
+    """Return the letters that an addressee could not read. They are sensitive, so only the patient gets them."""
+    letters = (
+        addressed_letters.of_patient(transaction, request.patient)
+        if request.signer == request.patient
+        else []
+    )
+    return [
+        addressed_letters.describe(transaction, letter)
+        | {"releases": [consent_id.hex() for consent_id in letter.releases]}
+        | {
+            name: [value.hex() for value in getattr(letter.offer, name, ())]
+            for name in ("compartments", "names", "consent_ids")
+        }
+        for letter in letters
+        if letter.needs_remedy
+    ][:LISTED_REFERRALS_MAX]
+
+
+CALLS: Final = {"list": PatientCall(_list), "letters": PatientCall(_letters)}

@@ -402,6 +402,7 @@ class PatientDataService:
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
     from consilium.database import (
+        addressed_letters,
         care_plans,
         care_relationships,
         chart_entries,
@@ -439,6 +440,8 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
     for section, value in inbox.export(transaction, patient):
         yield DataItem("inbox", section, json_value(value))
     for section, value in referrals.export(transaction, patient):
+        yield DataItem("referrals", section, json_value(value))
+    for section, value in addressed_letters.export(transaction, patient):
         yield DataItem("referrals", section, json_value(value))
     for section, value in exports.export(transaction, patient):
         yield DataItem("sharing", section, json_value(value))

@@ -25,6 +25,7 @@ Kind = Literal[
     "result",
     "corrected-result",
     "letter",
+    "withheld-letter",
     "referral",
     "order",
     "declined",

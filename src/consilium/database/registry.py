@@ -50,6 +50,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.inbox",
     "consilium.database.queued_patients",
     "consilium.database.referrals",
+    "consilium.database.addressed_letters",
     "consilium.database.member_notices",
     "consilium.database.recorded_deaths",
     "consilium.database.staff_merges",

@@ -83,6 +83,15 @@ AREAS: Final = {
             "The request is based on an outdated version of the chart or resource.",
             "Read the resource again, and retry if the change still applies.",
         ),
+        "letters.not_releasable": CatalogueEntry(
+            "A release would not open exactly this letter, or the patient has too many consents for its addressee.",
+            "Ask whether she has blocked the addressee or withheld the letter. She can revoke an older release, or "
+            "permit the letter's category. Otherwise, send a shortened copy.",
+        ),
+        "letters.still_sensitive": CatalogueEntry(
+            "The shortened copy still has a sensitive passage or text that the screen cannot read, so it was not sent.",
+            "Change or remove the passages that the error quotes, and send the copy again.",
+        ),
         "gateway.subscriptions_full": CatalogueEntry(
             "Your subscription limit, or the total limit of this FHIR endpoint, has been reached.",
             "List your subscriptions with `GET [base]/Subscription`. Delete unused ones, or combine several "

@@ -330,7 +330,11 @@ class RevisionResolver:
             RESTRICTED_LABEL in previous_version.header.labels or payload.classes != (GENERAL,)
         )
         has_further_category = is_sorted and compartment_count > len(content_categories)
-        may_be_linked = fingerprint.kind != "DocumentReference" and links_of(resource, self._table)
+        may_be_linked = fingerprint.kind != "DocumentReference" and any(
+            # An uploaded file names its patient, who passes on no category.
+            link.partition("/")[0] not in self._table.no_links_to
+            for link in links_of(resource, self._table)
+        )
         return {RESTRICTED} if has_reason and not (has_further_category or may_be_linked) else set()
 
     def _final_version(

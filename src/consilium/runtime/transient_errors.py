@@ -105,6 +105,7 @@ NATURES: Final[dict[str, Nature]] = {
         "not_found not_patched out_of_scope reason_required response_gone stale subscriptions_full "
         "subscriptions_unusable too_costly too_large unauthorised unsupported_media",
         jobs="behind failing items_failed not_discardable unknown_item",
+        letters="not_releasable still_sensitive",
         notices="undelivered unhandled",
         receiving="unknown_patient unusable",
         rpc="answer_too_large invalid_params invalid_request parse_error request_too_large",

@@ -568,6 +568,24 @@ ATTEMPTS["See a referral's steps in the portal"] = follow_referral("referral")
 ATTEMPTS["See an HIV referral's steps in the portal"] = follow_referral("hiv referral")
 
 
+@attempt("See which passages withhold a letter about HIV")
+async def review_letter(hospital, actor, patient):
+    return accepted(await actor.http.get(f"/staff/letters/{patient.letter_page}")).json["passages"]
+
+
+@attempt("List the withheld letters at the desk")
+async def list_letters_at_desk(hospital, actor, patient):
+    return accepted(await actor.http.get(f"/staff/sharing/{patient.id}/letters")).json["letters"]
+
+
+@attempt("List the withheld letters in the portal")
+async def list_own_letters(hospital, actor, patient):
+    channel = await PatientChannel.open(
+        actor.session, "referrals", hospital.institution.identity, patient.identity
+    )
+    return patient.letter_page.encode() in await channel.call("letters")
+
+
 @attempt("Send a member's notice about a referral")
 async def send_notice(hospital, actor, patient):
     notice, institution = calls.MemberNotice("referral", new_id().hex()), hospital.institution.identity

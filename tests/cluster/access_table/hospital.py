@@ -25,6 +25,7 @@ from consilium.contracts.access.consent import Provision
 from consilium.contracts.access.death import VETO_MS
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import HIV
+from consilium.formats.fhir.letters import ADDRESSEE
 from consilium.gateway.patient_apps.guests import PASSCODE, approval_digest
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
@@ -69,6 +70,7 @@ class Patient:
     compartments: dict[str, bytes]
     threads: dict[str, str] = field(default_factory=dict)
     app: Caller | None = None
+    letter_page: str = ""
 
     @property
     def identity(self):
@@ -332,6 +334,25 @@ class Hospital:
         for label, code in (("referral", ASTHMA), ("hiv referral", HIV_INFECTION)):
             await asyncio.gather(*(refer(patient, label, code) for patient in self.patients.values()))
 
+    async def address_letters(self):
+        """Write a letter about HIV for each patient to the other hospital, and note the id of its page."""
+        colleague = await self.gateway.person(self.wallets["colleague"])
+        addressee = {"reference": f"Organization/{self.other_institution.identity.hex()}"}
+        text = base64.b64encode(b"Her HIV infection is well controlled.").decode()
+
+        async def write(patient):
+            letter = {"resourceType": "DocumentReference", "status": "current"}
+            letter |= {"extension": [{"url": ADDRESSEE, "valueReference": addressee}]}
+            letter |= {"subject": {"reference": f"Patient/{patient.id}"}}
+            letter["content"] = [{"attachment": {"contentType": "text/plain", "data": text}}]
+            reply = await colleague.post("/fhir/DocumentReference", letter)
+            assert reply.status == 201, reply.text
+            path = f"/staff/sharing/{patient.id}/letters"
+            listing = await LOCAL_POLL.poll(lambda: colleague.get(path), lambda page: page.json["letters"])
+            patient.letter_page = listing.json["letters"][0]["id"]
+
+        await asyncio.gather(*map(write, self.patients.values()))
+
 
 @asynccontextmanager
 async def running_hospital():
@@ -360,6 +381,7 @@ async def running_hospital():
         )
         await hospital.index_patients()
         await hospital.refer_patients()
+        await hospital.address_letters()
         await hospital.store_studies()
         await asyncio.gather(*map(hospital.connect_app, hospital.patients.values()))
         await cluster.pass_time(seconds=SETUP_MS // 1000 + 60)

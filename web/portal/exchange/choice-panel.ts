@@ -52,6 +52,7 @@ class ChoicePanel extends Part {
       <p><b>${about(isOwn, `choice.${state}`)}</b>
         ${preferences.opt_out ? about(isOwn, "choice.preference") : choice ? choiceOrigin(this.session, choices, isOwn) : nothing}</p>
       <p>${about(isOwn, `choice.means.${state === "unasked" ? rule?.default : state}`)}</p>
+      ${state === "refused" ? nothing : html`<p>${t("choice.letters")}</p>`}
       ${rule ? html`<details><summary>${t("choice.providers", { count: rule.providers.length })}</summary>
         <ul>${rule.providers.map((provider) => html`<li>${name(this.session, provider)}</li>`)}</ul></details>` : nothing}
       ${mayChoose ? html`<div class="buttons">
@@ -93,7 +94,8 @@ class ChoicePanel extends Part {
     const { session, patient, facts: { isOwn } } = this;
     const button = t(decision === "agreed" ? "choice.agree" : "choice.refuse");
     await this.#sign({ title: button, button,
-      shows: html`<p>${about(isOwn, `choice.means.${decision}`)}</p><p>${about(isOwn, "choice.everywhere")}</p>
+      shows: html`<p>${about(isOwn, `choice.means.${decision}`)}</p>${decision === "agreed" ? html`<p>${t("choice.letters")}</p>` : nothing}
+        <p>${about(isOwn, "choice.everywhere")}</p>
         ${decision === "refused" ? html`<p>${t("choice.endsPermits")}</p>
           <label class="check"><input type="checkbox" name="keep">${about(isOwn, "choice.keep")}</label>` : nothing}`,
       act: (given: FormData) => choose(session, decision, { patient, keepsPermits: given.has("keep") }) });

@@ -13,7 +13,7 @@ const NAMED_ITEMS_MAX = 3;
 const SEARCH_CHARS_MAX = 200;
 const SCOPES = { all: {}, mine: { owner: "me" }, team: { owner: "team" }, done: { state: "done" } };
 const KINDS = {
-  all: "", results: "result,corrected-result,held-result,patient-uncertain,not-recorded", stays: "admission,discharge,emergency-visit", letters: "letter",
+  all: "", results: "result,corrected-result,held-result,patient-uncertain,not-recorded", stays: "admission,discharge,emergency-visit", letters: "letter,withheld-letter",
   orders: "referral,order,declined,cancelled,overdue-order,overdue-referral", medicines: "medication-stop,medication-pause,medication-resume,medication-change",
   messages: "message,task", consents: "sharing-ending,sharing-ended,wrong-link",
 };

@@ -1,6 +1,7 @@
 // The portal's own pages for patients. navigation.ts arranges them together with the applications' pages.
 
 import type { Listed } from "../areas.js";
+import { patientPage as lettersPage } from "../letters/index.ts";
 import { patientPage as referralsPage } from "../referrals/index.ts";
 import de from "./texts/de.ts";
 import en from "./texts/en.ts";
@@ -23,6 +24,7 @@ export const pages: Listed[] = [
   { name: "access", group: "sharing", element: "cs-access", load: () => import("../pages/access.js") },
   { name: "family", group: "sharing", element: "cs-family", load: () => import("../family/page.ts") },
   { name: "links", group: "sharing", element: "cs-links", load: () => import("../pages/links.js"), isSecondary: true },
+  lettersPage,
   { name: "notices", group: "sharing", element: "cs-notices", load: () => import("./notices-page.ts"), isSecondary: true },
   { name: "followers", group: "sharing", element: "cs-followers", load: () => import("../followers/page.ts"), isSecondary: true },
   { name: "apps", group: "sharing", element: "cs-apps", load: () => import("../apps/page.ts"), isOwn: true, isSecondary: true },

@@ -86,6 +86,14 @@ async function referralTasks({ session, patient }: TaskContext): Promise<Task[]>
     ({ page: "my-referrals", title: () => t("my-referrals.task"), detail: () => (isSensitive ? "" : title), tone: "neutral", count: 1 }));
 }
 
+/** Asks her to decide about a withheld letter. Others may see the screen, so the task names neither the letter nor its addressee. */
+async function letterTasks({ session, patient }: TaskContext): Promise<Task[]> {
+  if (patient !== session.identity) return [];
+  const { awaitsDecision, lettersOf } = await import("../letters/releases.ts");
+  const count = (await lettersOf(session)).letters.filter(awaitsDecision).length;
+  return count ? [{ page: "my-letters", title: () => t("my-letters.task"), tone: "neutral", count }] : [];
+}
+
 /** Reminds the patient of an institution's permit for treatment that ends soon, unless it was short or a later one follows it. */
 async function expiryTasks({ session, patient }: TaskContext): Promise<Task[]> {
   const nowMs = Date.now();
@@ -96,7 +104,7 @@ async function expiryTasks({ session, patient }: TaskContext): Promise<Task[]> {
     isAnyEnding ||= endsSoon(data.provisions[0].not_after, timeMs);
   }
   const permits = (isAnyEnding ? await consents(session, patient) : [])
-    .filter(({ effect, standing, grantee, purposes }) => effect === "permit" && standing === "active" && grantee && purposes?.includes("TREAT"));
+    .filter(({ effect, standing, grantee, purposes, provisions }) => effect === "permit" && !provisions[0].conditional && standing === "active" && grantee && purposes?.includes("TREAT"));
   const endingPermits = permits.filter(({ grantee, until, grantedMs }) =>
     endsSoon(until, grantedMs) && !permits.some((other) => other.grantee === grantee && other.until > until));
   const readers = await Promise.all(endingPermits.map(({ grantee }) => partyOf(session, grantee)));
@@ -117,7 +125,7 @@ export async function loadTasks(context: TaskContext): Promise<TaskList> {
     context.update(list());
   });
   // A member that is slow to answer must not delay an urgent notice.
-  for (const load of [referralTasks, mergeTasks, expiryTasks]) {
+  for (const load of [referralTasks, letterTasks, mergeTasks, expiryTasks]) {
     void afterUrgentContent().then(() => load(context)).catch(() => null).then((tasks) => {
       memberTasks.push(...tasks ?? []);
       isIncomplete ||= !tasks;

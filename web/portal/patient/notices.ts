@@ -44,7 +44,7 @@ export interface Notice {
 }
 
 type Content = Partial<Notice> & { key: string };
-type Provision = { effect: string; actors: string[] | null; purposes: string[] | null; compartments: string[] | null };
+type Provision = { effect: string; actors: string[] | null; purposes: string[] | null; compartments: string[] | null; conditional?: boolean };
 type DecisionLine = { allow: boolean; basis: string; compartment: string; records: unknown };
 
 /** Converts a cursor such as "12.3" to a number that orders events. */
@@ -94,11 +94,11 @@ function merged(notices: Notice[]): Notice[] {
   });
 }
 
-/** A later consent or denial answers a request if it covers the requester, the purpose and the kind of records. */
+/** A later consent or denial answers a request if it covers the requester, the purpose and the kind of records. The release of one letter does not. */
 function withAnswer(notice: Notice, grants: LedgerEvent[], general: string): Notice {
   if (!notice.request) return notice;
   const { parties, purpose } = notice.request;
-  const answers = ({ actors, purposes, compartments }: Provision) => (actors ?? parties).some((actor) => parties.includes(actor)) &&
+  const answers = ({ actors, purposes, compartments, conditional, effect }: Provision) => !(conditional && effect === "permit") && (actors ?? parties).some((actor) => parties.includes(actor)) &&
     (purposes ?? [purpose]).some((granted) => upwards(purpose).includes(granted)) &&
     (compartments?.some((compartment) => (compartment === general) === (notice.key === "asked")) ?? true);
   const answer = grants.filter(({ cursor }) => positionOf(cursor) > positionOf(notice.cursor)).map(({ data }) => data.provisions[0]).findLast(answers);

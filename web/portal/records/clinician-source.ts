@@ -2,9 +2,9 @@
 // record, and reloads only if the status has changed.
 
 import { Refused, isAway } from "../../client/refused.js";
-import { pause } from "../../client/rpc.js";
 import { Staffroom } from "../../client/staffroom.js";
 import { type Category, parseFhir, type ReaderInstitution, stringifyFhir } from "../../clinical/index.ts";
+import { Api } from "../parts/api.ts";
 import { isCutOff } from "../parts/outage.ts";
 import type { Shift } from "../shift/shift.js";
 import { type Extension, originOf } from "./origin.ts";
@@ -54,6 +54,15 @@ interface OpenedChart {
   highlights?: Record<string, SourceRecord["highlight"]>;
 }
 
+/** An entry of the response to `GET /staff/copies/PATIENT` (gateway/writes/copy_progress.py). */
+export interface CopyProgress {
+  resource: string;
+  total_bytes: number;
+  copied_bytes: number;
+  state: "running" | "copied" | "failed";
+  error: string;
+}
+
 type Resource = SourceRecord["resource"] & {
   meta?: { lastUpdated?: string; extension?: Extension[]; tag?: { system?: string; code?: string }[] };
 };
@@ -72,8 +81,6 @@ const PAGE_RECORDS = 500;
 const FIRST_TYPES = "AllergyIntolerance,Condition,Device,Flag,Immunization,Medication,MedicationRequest,MedicationStatement,Patient";
 const FIRST_KINDS: ReadonlySet<Category> = new Set(["allergies", "problems", "immunizations", "alerts"]);
 const RELEASED = { system: "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", code: "N" };
-const RELEASE_ATTEMPTS = 50;
-const RELEASE_PAUSE_MS = 400;
 
 export class ClinicianSource extends ChartSource {
   readonly shift: Shift;
@@ -253,17 +260,23 @@ export class ClinicianSource extends ChartSource {
     return this.#releasable.has(record.recordId) && record.resource.resourceType !== "Binary"; // A file is released with its document.
   }
 
-  /**
-   * Records a new version of a document and its files with the confidentiality label N (normal).
-   *
-   * It returns whether that version has reached the chart. The classifier keeps it restricted if it finds a sensitive topic.
-   */
-  async release(record: SourceRecord): Promise<boolean> {
+  /** Returns the files that are released with a document. */
+  #filesOf(record: SourceRecord): SourceRecord[] {
     const content = JSON.stringify({ ...record.resource, meta: undefined });
-    const files = this.records.filter((one) => one.resource.resourceType === "Binary" && this.#releasable.has(one.recordId) &&
+    return this.records.filter((one) => one.resource.resourceType === "Binary" && this.#releasable.has(one.recordId) &&
       content.includes(`"Binary/${String(one.resource.id)}"`));
-    const meta = { security: [RELEASED] };
-    const pathOf = ({ resource }: SourceRecord) => `${resource.resourceType}/${String(resource.id)}`;
+  }
+
+  /** Returns how far the gateway has copied a document's large files for this user, which a release requires. */
+  async copyProgress(record: SourceRecord): Promise<CopyProgress[]> {
+    const content = JSON.stringify(record.resource);
+    const copies = await new Api(this.shift, "").get<CopyProgress[]>(`/staff/copies/${this.patient}`);
+    return copies.filter(({ resource }) => resource === pathOf(record) || content.includes(`"${resource}"`));
+  }
+
+  /** Records a new version of a document and its files with the confidentiality label N (normal). The classifier keeps it restricted if it finds a sensitive topic. */
+  async release(record: SourceRecord): Promise<void> {
+    const [files, meta] = [this.#filesOf(record), { security: [RELEASED] }];
     if (files.length === 0) {
       const headers = { ...this.#headers, "Content-Type": "application/merge-patch+json" };
       await this.shift.fhir.ask("PATCH", pathOf(record), { resource: { meta }, headers });
@@ -273,12 +286,6 @@ export class ClinicianSource extends ChartSource {
       const transaction = stringifyFhir({ resourceType: "Bundle", type: "transaction", entry });
       await this.shift.fhir.ask("POST", this.shift.fhir.base, { resource: transaction, headers: this.#headers });
     }
-    this.released.add(record.resource.id);
-    for (let attempt = 0; attempt < RELEASE_ATTEMPTS; attempt++) {
-      if (this.releasedVersion(record)) return true;
-      await pause(RELEASE_PAUSE_MS);
-    }
-    return false;
   }
 
   /** Returns the labelled version of a document. An unconfirmed version has its own ID, and stands next to the confirmed one. */
@@ -290,6 +297,7 @@ export class ClinicianSource extends ChartSource {
   }
 }
 
+const pathOf = ({ resource }: SourceRecord): string => `${resource.resourceType}/${String(resource.id)}`;
 const nextPage = (bundle: Bundle): string => bundle.link?.find((link) => link.relation === "next")?.url ?? "";
 
 /** Returns null for the Patient that the endpoint invents if the chart has none, and for the document that repeats a Binary. */

@@ -5,6 +5,7 @@ import { fromBase64 } from "../../client/base64.js";
 import { isAnchored } from "../../client/notes.js";
 import { object, objects, text } from "../../clinical/elements.ts";
 import { sourceName } from "../chart/source-names.ts";
+import type { Letter } from "../letters/releases.ts";
 import { actionButton, type Field, form, formatTime, type FormValues, isoDay, summaryList } from "../parts/kit.ts";
 import { Part } from "../parts/part.js";
 import { localInstant } from "../parts/time-zone.ts";
@@ -22,6 +23,7 @@ export interface StaffReferral extends Referral {
   /** The institutions for which the patient has been asked. */
   awaited: string[];
   is_undelivered: boolean;
+  withheld_letters: Letter[];
 }
 
 type Action = "decline" | "book" | "reply" | "cancel";
@@ -166,6 +168,8 @@ class ReferralDetail extends Part {
     const isUnshared = referral.role === "recipient" && objects(request?.supportingInfo).some(({ reference }) => !this.#resource(text(reference)));
     return html`<h2 dir="auto">${titleOf(referral)} ${stateTag(referral)}</h2>
       ${referral.awaited.map((institution) => html`<p class="chart-notice">${t("referral.awaited", { institution: name(institution) })}</p>`)}
+      ${referral.withheld_letters.filter(({ state }) => ["withheld", "blocked", "copied"].includes(state)).map(({ id, member }) => html`<p class="chart-notice">
+        ${t("referral.letter.withheld", { institution: name(member) })} <a href="#/letters/${id}">${t("referral.letter.remedy")}</a></p>`)}
       ${referral.is_undelivered ? html`<p class="chart-notice">${t("referral.undelivered")}</p>` : nothing}
       ${isUnshared && !this.#source.loading ? html`<p class="chart-notice">${t("referral.unshared")}</p>` : nothing}
       ${summaryList([

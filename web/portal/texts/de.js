@@ -442,7 +442,7 @@ export default {
   "sharing.form.requested": "All dies wurde angefragt. Wählen Sie ab, was privat bleiben soll.",
   "sharing.form.requested.theirs": "Auch geschützte und sensible Daten wurden angefragt. Das können Sie hier nicht erlauben. Wird ein Brief gebraucht, bitten Sie die verfassende Einrichtung, ihn als allgemein freizugeben.",
   "sharing.form.unsorted": "Manche sensiblen oder gescannten Briefe haben keine eigene Kategorie. Sie öffnen sich nur, wenn Sie alles auswählen.",
-  "sharing.form.letters": "Zu den allgemeinen Unterlagen gehören Arztbriefe, Notizen und Befunde. Ein Programm hält solche zu sensiblen Themen zurück, kann aber ein Thema übersehen. Sie können jeden einzelnen Eintrag Ihrer Akte zurückhalten.",
+  "sharing.form.letters": "Zu den allgemeinen Unterlagen gehören Arztbriefe, Notizen und Befunde. Ein Programm hält solche zu sensiblen Themen zurück, kann aber ein Thema übersehen. Ein einziger sensibler Abschnitt hält den ganzen Brief zurück, zum Beispiel ein Antidepressivum in der Medikamentenliste. Sie können diesen Brief dann einzeln freigeben. Sie können auch jeden einzelnen Eintrag Ihrer Akte zurückhalten.",
   "sharing.withheld": "Ausgewählte Einträge werden {until} {why} zurückgehalten.",
   "sharing.form.purpose": "Wofür?",
   "sharing.form.until": "Wie lange?",

@@ -442,7 +442,7 @@ export default {
   "sharing.form.requested": "They asked for all of these. Untick anything that you want to keep private.",
   "sharing.form.requested.theirs": "They also asked for restricted and sensitive records. You cannot allow that here. If they need a letter, ask its author to release it as general.",
   "sharing.form.unsorted": "Some sensitive or scanned letters have no category of their own. They open only if you tick every box.",
-  "sharing.form.letters": "General records include letters, notes and reports. A program keeps back those about sensitive topics, but it can miss a topic. You can withhold any single record in your chart.",
+  "sharing.form.letters": "General records include letters, notes and reports. A program keeps back those about sensitive topics, but it can miss a topic. One sensitive passage withholds the whole letter, for example an antidepressant in a list of medicines. You can then release that letter to its addressee. You can also withhold any single record in your chart.",
   "sharing.withheld": "Selected records are withheld {why} {until}.",
   "sharing.form.purpose": "What for?",
   "sharing.form.until": "For how long?",

@@ -2,6 +2,7 @@
 
 import { isLicensed, treatsPatients } from "../parts/permissions.ts";
 import { pages as consolePages } from "../console/index.ts";
+import { staffPage as lettersPage } from "../letters/index.ts";
 import { staffPage as referralsPage } from "../referrals/index.ts";
 import de from "./texts/de.js";
 import en from "./texts/en.js";
@@ -17,6 +18,7 @@ export const pages = [
   { name: "work-inbox", element: "cs-work-inbox", load: () => import("../inbox/page.ts") },
   { name: "chart", element: "cs-chart", load: () => import("../chart/clinician-page.ts"), group: "patients", isHidden: true, replacement },
   referralsPage,
+  lettersPage,
   { name: "handover", element: "cs-handover", load: () => import("./handover.js") },
   { name: "deaths", element: "cs-deaths", load: () => import("../family/deaths-page.ts"), isFor: (_, shift) => isLicensed(shift), replacement },
   { name: "overdue", element: "cs-overdue", load: () => import("../overdue/page.ts"), group: "patients", isHidden: true },

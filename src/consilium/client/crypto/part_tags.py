@@ -14,6 +14,7 @@ import msgspec
 
 from consilium.client.crypto.envelope import REFERENCES_MAX, HeaderFields, reference_tag
 from consilium.formats.fhir.display import select
+from consilium.formats.fhir.letters import original_of
 
 ORIGINAL_TITLE: Final = "The original of records that were made from it"
 """The attachment title that marks an HL7 v2 or C-CDA original, also one from an earlier release."""
@@ -40,6 +41,11 @@ def file_tag(name_tag: bytes) -> bytes:
 def converted_tag(name_tag: bytes) -> bytes:
     """Return the tag that says that the record with this hashed name was converted from an original."""
     return reference_tag(f"converted: {name_tag.hex()}")
+
+
+def copy_tag(record_id: bytes) -> bytes:
+    """Return the tag that says that a record is a shortened copy of the letter with this id."""
+    return reference_tag(f"copy: {record_id.hex()}")
 
 
 def visit_name(identifier: Mapping[str, Any]) -> str:
@@ -75,6 +81,8 @@ def with_part_tags(header: HeaderFields, resource: Mapping[str, Any]) -> HeaderF
     tags = list(
         dict.fromkeys([*header.related, *map(file_tag, map(reference_tag, file_names)), *converted_tags])
     )
+    if letter_name := original_of(resource):
+        tags = list(dict.fromkeys([copy_tag(bytes.fromhex(letter_name.partition("/")[2])), *tags]))
     if converted_tags and len(tags) > REFERENCES_MAX > len(header.related):
         tags[REFERENCES_MAX - 1] = MORE_CONVERTED
     if not tags and not is_original and is_untagged_original(header):

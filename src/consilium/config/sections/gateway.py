@@ -159,6 +159,14 @@ class IntakeSection(Section, frozen=True):
             "(docs/guides/operators/letters.md). Empty: scans stay restricted.",
         ),
     ] = []
+    doctors: Annotated[
+        list[Annotated[str, Meta(pattern=r"\A[^=]{1,200}=[0-9a-f]{32}\Z")]],
+        Meta(
+            max_length=10_000,
+            description="The ledger ids of the doctors and practices that letters name by a number, each as "
+            '"NUMBER=ID" or "SYSTEM|NUMBER=ID" (docs/guides/users/letters.md).',
+        ),
+    ] = []
     patients_folder: Annotated[
         str,
         Meta(

@@ -74,6 +74,7 @@ from consilium.gateway.ihe.backfill import (
 )
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.inbox.wiring import Inbox
+from consilium.gateway.letters.wiring import Letters
 from consilium.gateway.moves.routes import RecordMoves
 from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
 from consilium.gateway.queued.access import QueuedAccess
@@ -111,6 +112,7 @@ from consilium.gateway.staff.search_status import SearchStatus
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
+from consilium.gateway.writes.copy_progress import CopyProgress
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
 from consilium.gateway.writes.stored_files import StoredFiles
 from consilium.gateway.writes.uploads import UPLOADS, Uploads
@@ -378,6 +380,7 @@ async def serve(
     restrictions_job = await asyncio.to_thread(queued_restrictions_job, session, database)
     exchange_jobs = await asyncio.to_thread(ExchangeJobs, session, database, hospital.names)
     search_status, sharing_routes = SearchStatus(session, database, hospital.names), list[web.RouteDef]()
+    staff_access = None
     if smart is not None:
         staff_access = StaffAccess(smart.at_portal, exchange.directory, gate, trail)
         reception = await asyncio.to_thread(ReceptionRoutes, staff_access, session, search_status)
@@ -387,6 +390,8 @@ async def serve(
         )
         gate.emergency_accounts = emergencies.charts.other_accounts
         sharing_routes += emergencies.routes()
+    letters = await asyncio.to_thread(Letters, services, journal, context.custodians, staff_access)
+    copy_progress = await asyncio.to_thread(CopyProgress, database)
     audit_log = await asyncio.to_thread(
         AuditLogRoutes,
         database,
@@ -439,6 +444,8 @@ async def serve(
         review.routes() if review else (),
         merges.routes() if merges else (),
         sharing_routes,
+        letters.routes,
+        copy_progress.routes(smart.at_portal) if smart else (),
         inbox.routes if inbox else (),
         referrals.routes(token_resolver, smart.at_portal if smart else None),
         chart_status.routes(
@@ -501,7 +508,7 @@ async def serve(
     upload_classifier = await asyncio.to_thread(
         lambda: ImportClassifier(session, journal, table_of(database.config))
     )
-    stores.writer.stored_files = StoredFiles(session, contents, journal, upload_classifier)
+    stores.writer.stored_files = StoredFiles(session, contents, journal, upload_classifier, copy_progress)
     app[UPLOADS] = Uploads(contents, stores.writer, stores.writer.stored_files)
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
@@ -530,6 +537,7 @@ async def serve(
             Periodic(DUPLICATES_JOB, DUPLICATES_INTERVAL_S, backfill.find_duplicates),
             dicomweb.recording_job(),
             *referrals.jobs(),
+            *letters.jobs(),
             *exchange_jobs.jobs(),
             restrictions_job,
             *await asyncio.to_thread(category_jobs, session, journal, contents),

@@ -117,7 +117,7 @@ class ReceptionPermits:
         """Revoke the permits of these forms, unless they have ended. Raises Refused."""
         for permit in await self.active(account, stored_forms) if form_ids else ():
             if permit.form in form_ids:
-                session = await self._patient_session(account)
+                session = await self.patient_session(account)
                 await session.act("consent.revoke", RevokeConsent(bytes.fromhex(permit.form)), certified=True)
 
     async def check(self, form: Form, permit: PermitRequest, rule: ChangeSharing | None) -> None:
@@ -152,7 +152,7 @@ class ReceptionPermits:
             choice is None or choice.form != form.id
         ):  # Repeating an old form must not override a later refusal.
             raise Refused("sharing.outdated", form.account.hex())
-        session = await self._patient_session(form.account)
+        session = await self.patient_session(form.account)
         class_map = await class_map_from(session, session.wallet)
         provision = Provision(
             depth=0,
@@ -170,7 +170,8 @@ class ReceptionPermits:
         elif (consent.patient, consent.provisions, consent.revoked_ms) != (form.account, [provision], None):
             raise Refused("consent.id_taken", form.id.hex())
 
-    async def _patient_session(self, account: bytes) -> Session:
+    async def patient_session(self, account: bytes) -> Session:
+        """Return a session that signs with an account's managed wallet. Raises Refused `consent.not_applied`."""
         institution = self._institution
         if (wallet := await self.wallet(account)) is None:
             raise Refused(NOT_APPLIED)

@@ -90,11 +90,17 @@ class Delivery:
         """Update the audience's items, and then add the notices that none of them has."""
         for item in self._own_items():
             self._update(item)
-        # Other code adds the items of a referral's recipient, which have no audience.
+        # Other code adds the items of a referral's recipient and of a letter's addressee, which have no audience.
         known_parts = [
             (item.kind, part)
             for item in self._items.values()
-            if item.audience == self._audience.key or (not item.audience and item.kind == "referral")
+            if item.audience == self._audience.key
+            or (not item.audience and item.kind == "referral")
+            or (
+                not item.audience
+                and item.kind == "letter"
+                and item.clinician in (b"", self._audience.clinician)
+            )
             for part in item.parts
         ]
         known_records = {(kind, part.record) for kind, part in known_parts}

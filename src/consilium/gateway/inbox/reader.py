@@ -473,6 +473,7 @@ class NoticeReader:
             return
         async for candidate in self._roster.readers(order.clinician, order.team):
             scope = await scope_of(candidate.session, TREATMENT, situation.patient, wait=False)
+            scope = scope.without_selective()
             if not scope.denies(line):
                 if not scope.permits(line):
                     requester = await self._roster.signing(candidate)

@@ -7,14 +7,16 @@ before the patient has agreed.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
-from consilium.client.certified_state import CertifiedState
-from consilium.client.linking.blocks import Extent
+from consilium.client.certified_state import CertifiedState, judge_in_rounds
+from consilium.client.linking.blocks import Extent, blocked_extent
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
@@ -23,8 +25,11 @@ from consilium.contracts.kernel.switches import has_care_rules
 from consilium.contracts.writing import reasons
 from consilium.database import DatabaseTransaction, referrals
 from consilium.database.referrals import Need, Referral
+from consilium.formats.fhir.patient_details import name_of
+from consilium.gateway.applications.context import Services
 from consilium.gateway.consent.schema import PROPOSALS, save_proposal
-from consilium.gateway.core.requester import TREATMENT
+from consilium.gateway.core.requester import TREATMENT, FhirRequester
+from consilium.ledger.errors import Refused
 
 CONSENT_MS: Final = 365 * DAY_MS
 """The proposed consent lasts through a waiting list. The patient can choose a shorter time."""
@@ -43,6 +48,32 @@ async def scope_for(institution: Session, reader: bytes, patient: bytes) -> Scop
         sender=reader,
     )
     return await scope_of(session, TREATMENT, patient, wait=False)
+
+
+async def peer_scope(services: Services, member: bytes, reader: bytes, patient: bytes) -> Scope:
+    """Predict what a member or one of its staff may read, with the blocks in the accounts that it may not know."""
+    session = services.session
+    scope = await scope_for(session, reader, patient)
+    graph = await services.gate.account_graph([patient])
+    if not graph.other_accounts(patient):
+        return scope
+    time_ms = max(session.clock_ms, await session.tip_ms())
+    for party in dict.fromkeys((member, reader)):
+        read_extent = partial(blocked_extent, party, graph, reader, TREATMENT, patient, time_ms)
+        scope = with_block(scope, await judge_in_rounds(session.rpc.states, read_extent))
+    return scope
+
+
+async def patient_name(services: Services, patient: bytes) -> str:
+    """Return the name in the chart, because a recipient often has no Patient of its own."""
+    requester = FhirRequester(services.session, is_service=True, automated=True, permitted_only=True)
+    with suppress(Refused):  # The item then has no name, and still leads to the chart.
+        if services.read_person is not None:
+            chart = await services.read_person(requester.for_excerpt("Patient"), patient, ("Patient",), False)
+            return next(
+                filter(None, (name_of(record.resource) for record in chart.chart.of_types("Patient"))), ""
+            )
+    return ""
 
 
 def with_block(scope: Scope, extent: Extent) -> Scope:

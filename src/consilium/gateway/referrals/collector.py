@@ -58,7 +58,7 @@ EVENT_TIMEOUT_S: Final = 900.0
 POLL_INTERVAL_S: Final = 1.0
 """The node stores other members' notices, so the gateway has to look for them."""
 REFERRALS_PER_QUERY: Final = 200
-_ACCESS_KINDS: Final = (
+ACCESS_KINDS: Final = (
     consent.GRANTED.name,
     consent.REVOKED.name,  # A block is a consent that denies.
     delegation.PASSED_ON.name,
@@ -70,7 +70,7 @@ _ACCESS_KINDS: Final = (
     identity.STATUS_CHANGED.name,
 )
 """The events that can give access, or give it back. Their first subject is the patient, or a reinstated member."""
-_KINDS: Final = (records.COMPLETED.name, corrections.CORRECTED.name, *_ACCESS_KINDS)
+_KINDS: Final = (records.COMPLETED.name, corrections.CORRECTED.name, *ACCESS_KINDS)
 _REQUEST: Final = re.compile(r"ServiceRequest/([0-9a-f]{32})")
 
 _log = structlog.get_logger("gateway")
@@ -161,7 +161,7 @@ class Collector:
             findings, early_answers = await self._findings_in(event)
         if early_answers:
             return _Findings(findings, False, early_answers, event.subjects[0], event.time_ms)
-        return _Findings(findings, event.kind in _ACCESS_KINDS) if findings else None
+        return _Findings(findings, event.kind in ACCESS_KINDS) if findings else None
 
     async def _is_member_reinstated(self, event: Event) -> bool:
         if event.kind != identity.STATUS_CHANGED.name:

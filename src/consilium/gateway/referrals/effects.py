@@ -7,7 +7,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.database import DatabaseTransaction, care_relationships, following, inbox, referrals
+from consilium.database import (
+    DatabaseTransaction,
+    addressed_letters,
+    care_relationships,
+    following,
+    inbox,
+    referrals,
+)
+from consilium.database.addressed_letters import AddressedLetter
 from consilium.database.care_relationships import Care
 from consilium.database.exchange import registrations
 from consilium.database.referrals import Referral
@@ -35,6 +43,8 @@ def apply(
             is_answer = version.kind == "reply" or (version.kind == "task" and version.letters)
             if is_answer and version.record not in known_ids:
                 check_answer(transaction, version.account or referral.patient, version.record, now_ms)
+        if progress is not None and referral.peer != institution:
+            _address_letters(transaction, referral, earlier, progress)
     if progress is None or progress == earlier:
         return
     if referral.role == "sender":
@@ -44,6 +54,25 @@ def apply(
     # An institution's own order already counts, and must not cover the clinician who placed it.
     if referral.peer != institution:
         _note_care(transaction, referral, earlier, progress, now_ms)
+
+
+def _address_letters(
+    transaction: DatabaseTransaction, referral: Referral, earlier: Progress | None, progress: Progress
+) -> None:
+    """Make the gateway check whether the recipient can read the sensitive letters of an open, general referral."""
+    is_wanted = progress.state in OPEN_STATES and not progress.request.is_sensitive
+    for version in (version for version in progress.letters if version.is_sensitive):
+        letter = AddressedLetter(
+            referral.patient,
+            version.resource,
+            referral.peer,
+            referral.peer,
+            version.time_ms,
+            is_referral=True,
+        )
+        is_known = addressed_letters.current(transaction, letter) is not None
+        if (earlier is None or earlier.state != progress.state) if is_known else is_wanted:
+            addressed_letters.wake(transaction, letter)
 
 
 def _name(referral: Referral) -> str:

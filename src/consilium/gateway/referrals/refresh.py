@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -11,18 +10,23 @@ from msgspec.structs import replace
 
 from consilium.appkit import deaths
 from consilium.client import notifications
-from consilium.client.certified_state import judge_in_rounds
-from consilium.client.linking.blocks import blocked_extent
 from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import RESTRICTED
-from consilium.database import DatabaseTransaction, following, member_notices, people, referrals
+from consilium.database import (
+    DatabaseTransaction,
+    addressed_letters,
+    following,
+    member_notices,
+    people,
+    referrals,
+)
+from consilium.database.addressed_letters import AddressedLetter
 from consilium.database.jobs import WorkQueue
 from consilium.database.referrals import Need, Referral
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.orders import order_numbers_of
-from consilium.formats.fhir.patient_details import name_of
 from consilium.formats.fhir.referrals import OPEN_STATES, Version, kind_of, with_content
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.applications.context import Services
@@ -44,7 +48,6 @@ from consilium.ingest.classification.links import order_names
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.sender_addresses import DELETED
-from consilium.ledger.errors import Refused
 
 REFERRALS_AT_ONCE: Final = 4
 REFRESH_TIMEOUT_S: Final = 1_800.0
@@ -150,7 +153,7 @@ class Refresher:
                 )
         referral = referrals.with_records(referral, [version.record for version in referral.versions])
         if referral.role == "recipient" and not referral.patient_name and not referral.notified_ms:
-            referral = replace(referral, patient_name=await self._patient_name(patient))
+            referral = replace(referral, patient_name=await access.patient_name(self._services, patient))
         look = await self._with_access(referral, histories, scope)
         shareable = (*look.shareable, *await self._shareable_elsewhere(referral, other_histories))
         return look._replace(shareable=shareable, strays=frozenset(strays))
@@ -210,17 +213,8 @@ class Refresher:
         return scope if limit is None else access.with_block(scope, limit.institution_block)
 
     async def _peer_scope(self, peer: bytes, patient: bytes) -> Scope:
-        """Predict what the other party may read, with the blocks in the accounts that it may not know."""
-        scope = await access.scope_for(self._session, peer, patient)
-        graph = await self._services.gate.account_graph([patient])
-        if not graph.other_accounts(patient):
-            return scope
-        purpose, time_ms = self._requester.purpose, max(self._session.clock_ms, await self._session.tip_ms())
-        extent = await judge_in_rounds(
-            self._session.rpc.states,
-            lambda state: blocked_extent(peer, graph, peer, purpose, patient, time_ms, state),
-        )
-        return access.with_block(scope, extent)
+        """Predict what the other party may read. The release of one letter opens no other record."""
+        return (await access.peer_scope(self._services, peer, peer, patient)).without_selective()
 
     async def _read(
         self,
@@ -328,18 +322,6 @@ class Refresher:
         for account in (referral.patient, *referral.other_accounts):
             earlier_classes.note(account, dict.fromkeys(names, sorted(categories)))
 
-    async def _patient_name(self, patient: bytes) -> str:
-        """Return the name in the chart, because a recipient often has no Patient of its own."""
-        with suppress(Refused):  # The item then has no name, and still leads to the chart.
-            if self._services.read_person is not None:
-                chart = await self._services.read_person(
-                    self._requester.for_excerpt("Patient"), patient, ("Patient",), False
-                )
-                return next(
-                    filter(None, (name_of(record.resource) for record in chart.chart.of_types("Patient"))), ""
-                )
-        return ""
-
     async def _with_access(
         self, referral: Referral, histories: Sequence[Sequence[RecordLine]], scope: Scope
     ) -> _Look:
@@ -358,7 +340,12 @@ class Refresher:
         is_covered = await self._treatments.update(referral) and referral.role == "sender"
         if is_covered:
             peer_scope, scope = access.with_treatment(peer_scope), await self._own_scope(patient)
-        current = access.compartments_of([line for line in own_lines if line.later is None])
+        letters = await self._database.query(self._remedied_letters, referral)
+        remedied_ids = {letter.record for letter in letters}
+        released_ids = {letter.record for letter in letters if letter.state == "released"}
+        current = access.compartments_of(
+            [line for line in own_lines if line.later is None and line.record not in remedied_ids]
+        )
         request_lines = [line for line in own_lines if line.record == progress.request.record]
         is_waiting, needs = not all(map(peer_scope.permits, request_lines)), list[Need]()
         if referral.role == "recipient" and progress.state != "cancelled":
@@ -378,8 +365,21 @@ class Refresher:
             and not referral.shared
             and (is_waiting or progress.state not in OPEN_STATES)
         )
-        shareable = () if is_silent else tuple(line.record for line in own_lines if peer_scope.permits(line))
+        readable_lines = (
+            line for line in own_lines if peer_scope.permits(line) or line.record in released_ids
+        )
+        shareable = () if is_silent else tuple(line.record for line in readable_lines)
         return _Look(replace(referral, needs=tuple(needs), is_waiting=is_waiting), shareable)
+
+    def _remedied_letters(self, referral: Referral) -> list[AddressedLetter]:
+        """Return the letters that the other party can read without a consent for their categories."""
+        with self._database.read() as transaction:
+            letters = addressed_letters.of_patient(transaction, referral.patient)
+        return [
+            letter
+            for letter in letters
+            if letter.addressee == referral.peer and letter.state in ("released", "copied")
+        ]
 
     def _is_stopped(self, patient: bytes) -> bool:
         with self._database.read() as transaction:

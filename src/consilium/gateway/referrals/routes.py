@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import instant
-from consilium.database import member_notices, referrals
+from consilium.database import DatabaseTransaction, addressed_letters, member_notices, referrals
 from consilium.database.inbox import Item, Part
 from consilium.database.referrals import Referral, Role
 from consilium.formats.fhir.patient_details import name_of
@@ -178,6 +178,7 @@ class ReferralRoutes:
                         | {
                             "awaited": [need.institution.hex() for need in needs],
                             "is_undelivered": is_undelivered,
+                            "withheld_letters": _withheld_letters(transaction, row, versions),
                         }
                     )
             return views
@@ -195,6 +196,18 @@ class ReferralRoutes:
             for view in views:
                 view["patient"]["name"] = names.get(view["patient"]["id"]) or view["patient"]["name"]
         return views
+
+
+def _withheld_letters(
+    transaction: DatabaseTransaction, referral: Referral, visible_versions: Sequence[Version]
+) -> list[dict[str, Any]]:
+    """Describe the sender's visible letters that the recipient could not read."""
+    visible_ids = {version.record for version in visible_versions}
+    return [
+        addressed_letters.describe(transaction, letter)
+        for letter in addressed_letters.of_patient(transaction, referral.patient)
+        if letter.addressee == referral.peer and letter.record in visible_ids and letter.needs_remedy
+    ]
 
 
 def _part(version: Version) -> Part:

@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consilium.client.rpc import RpcClient
-from consilium.database import care_relationships, following, inbox, member_notices, referrals, staff_merges
+from consilium.database import (
+    addressed_letters,
+    care_relationships,
+    following,
+    inbox,
+    member_notices,
+    referrals,
+    staff_merges,
+)
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.records import ChartReader
 from consilium.gateway.consent import schema as consent_schema
@@ -27,6 +35,7 @@ class Referrals:
         session = services.session
         for store in (
             referrals,
+            addressed_letters,
             member_notices,
             inbox,
             following,

@@ -53,6 +53,8 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "gateway.ended": ErrorStatus(403, "expired"),
     "gateway.in_progress": ErrorStatus(409, "conflict"),
     "gateway.key_reused": ErrorStatus(422, "conflict"),
+    "letters.not_releasable": ErrorStatus(409, "business-rule"),
+    "letters.still_sensitive": ErrorStatus(422, "business-rule"),
     "gateway.reason_required": ErrorStatus(403, "forbidden"),
     "policy.no_owner": ErrorStatus(422, "business-rule"),
     "policy.denied": ErrorStatus(403, "forbidden"),

@@ -173,7 +173,9 @@ class ResourceWriter:
                 steps = await plan()
             if any(map(stored_ids, steps)):  # A copy can take minutes, so it holds no lock.
                 await self._require_allowed(requester, steps)
-                requests = [await stored_files.with_copies(step, steps) for step in steps]
+                requests = [
+                    await stored_files.with_copies(requester.session.identity, step, steps) for step in steps
+                ]
         if only_creates and not has_patient and len(requests) == result_count and not _retry_seed(steps):
             return await self._commit(requester, steps, validations)
         # A retry can see a new account before the first attempt has stored its seed, so both also lock the request.

@@ -29,6 +29,7 @@ from consilium.gateway.files.storing import ContentStore
 from consilium.gateway.rest.files import allow_transfer
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode, encode
+from consilium.gateway.writes.copy_progress import CopyProgress
 from consilium.gateway.writes.errors import CONFLICT
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.gateway.writes.steps import Step
@@ -52,8 +53,14 @@ class StoredFiles:
     """Classifies and copies the files of planned writes. `session` is the institution's."""
 
     def __init__(
-        self, session: Session, store: ContentStore, journal: IntakeJournal, classifier: ImportClassifier
+        self,
+        session: Session,
+        store: ContentStore,
+        journal: IntakeJournal,
+        classifier: ImportClassifier,
+        progress: CopyProgress,
     ) -> None:
+        self._progress = progress
         self._session = session
         self._store = store
         self._journal = journal
@@ -152,7 +159,7 @@ class StoredFiles:
         added_labels = [label for label in security_labels(classes - {GENERAL}, table) if label not in labels]
         return added_labels and [label for label in labels if label != normal_label] + added_labels
 
-    async def with_copies(self, step: Step, steps: Sequence[Step]) -> WriteRequest:
+    async def with_copies(self, writer: bytes, step: Step, steps: Sequence[Step]) -> WriteRequest:
         """Copy the content of an update unless it is in the right place, and return the request with its copies."""
         if not (source_ids := stored_ids(step)) or step.before is None:
             return step.request
@@ -181,7 +188,11 @@ class StoredFiles:
             await renamer.prepare(batches_of(step.value))
             copies = {source_id: renamer.renamed(source_id, copy) for source_id, copy in copies.items()}
         if copies:
-            await self._store.store(step.patient, payload.classes, list(copies.values()))
+            resource = f"{step.kind}/{step.id}"
+            async with self._progress.reporting(
+                writer, step.patient, resource, list(copies.values())
+            ) as contents:
+                await self._store.store(step.patient, payload.classes, contents)
         copy_ids = {source_id: copy.record_id for source_id, copy in copies.items()}
         return replace(step.request, version=step.before.entry.version, record=step.record, copies=copy_ids)
 

@@ -19,7 +19,7 @@ from consilium.ingest.classification.word_search import search_words
 
 HINTS_MIN: Final = 2
 _WRAPPED_LINE: Final = re.compile(r"(?<=[a-z,]) ?\n ?(?=[a-z])")
-_SENTENCE_END: Final = re.compile(
+SENTENCE_END: Final = re.compile(
     r"(?<![ .][A-Za-z])(?<!\bDr)(?<!\bMr)(?<!\bMs)(?<!\bMrs)[.!?](?=\s|$)|;|\n ?\n"
 )
 _SPACES: Final = re.compile(r"[^\S\n]+")
@@ -67,7 +67,7 @@ def _search_prose(text: str) -> dict[int, str]:
     for term, context in words.ambiguous:
         if term.search(text) and context.search(text):
             text = term.sub(",", text)
-    sentences = list(map(_asserted, _SENTENCE_END.split(text)))
+    sentences = list(map(_asserted, SENTENCE_END.split(text)))
     categories: dict[int, str] = {}
     for sentence in dict.fromkeys(sentences):
         categories = _search_sentence(sentence) | categories
@@ -106,7 +106,7 @@ def _without_normal_heading(heading: re.Match[str]) -> str:
     below = words.next_heading.split(re.split(r"(?<=\S) ?\n ?\n", following)[0])[0]
     if not re.search(r"\w", below) or len(below) > _SECTION_CHARS_MAX:
         return heading[0]
-    rest = words.normal_findings.sub("", " . ".join(map(_asserted, _SENTENCE_END.split(below))))
+    rest = words.normal_findings.sub("", " . ".join(map(_asserted, SENTENCE_END.split(below))))
     return heading[0] if re.search(r"[^\W\d_]", rest) else "Finding:"
 
 

@@ -15,6 +15,7 @@ from consilium.contracts.access import consent
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import CORRECTED
 from consilium.database import (
+    addressed_letters,
     care_plans,
     chart_entries,
     following,
@@ -220,6 +221,30 @@ async def _referral_refresh(site):
     """The ledger has never had these requests, so the job deletes their referrals."""
     store_each(site, referrals.wake, lambda patient: referrals.Referral(patient, RECORD, "sender", MEMBER))
     return counter(site, referrals.REFERRALS)
+
+
+def _letter_of(patient):
+    return addressed_letters.AddressedLetter(patient, RECORD, MEMBER, MEMBER, 0)
+
+
+@case("letters.events")
+async def _letter_events(site):
+    store_each(site, addressed_letters.save, _letter_of, 9)
+    publish(site, consent.GRANTED)
+    return counter(site, addressed_letters.LETTERS, addressed_letters.LETTERS.c.due_ms > 0)
+
+
+@case("letters.refresh")
+async def _letter_refresh(site):
+    """The ledger has never had these letters, so the job deletes their rows."""
+    store_each(site, addressed_letters.wake, _letter_of)
+    return counter(site, addressed_letters.LETTERS)
+
+
+@case("letters.notices")
+async def _letter_notices(site):
+    store_each(site, member_notices.receive, lambda patient: Notice(MEMBER, "letter", patient, RECORD), 0)
+    return counter(site, member_notices.RECEIVED)
 
 
 @case("notices.delivery")

@@ -42,6 +42,7 @@ async def complete_gateway(database, tmp_path, tokens, applications=None):
         mock.patch.object(server.Subscriptions, "jobs", return_value=[]),
         mock.patch.object(server.Inbox, "jobs", return_value=[]),
         mock.patch.object(server.Referrals, "jobs", return_value=[]),
+        mock.patch.object(server.Letters, "jobs", return_value=[]),
     ):
         async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
             smart, session = north.smart, north.care.north

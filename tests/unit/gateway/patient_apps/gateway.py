@@ -224,6 +224,7 @@ async def running_gateway(database, folder):
         stack.enter_context(mock.patch.object(server.Subscriptions, "jobs", return_value=[]))
         stack.enter_context(mock.patch.object(server.Inbox, "jobs", return_value=[]))
         stack.enter_context(mock.patch.object(server.Referrals, "jobs", return_value=[]))
+        stack.enter_context(mock.patch.object(server.Letters, "jobs", return_value=[]))
         care = await enter(empty_network(EVERY_ROLE))
         care.node.clock.wall_ms = int(time.time() * 1_000)  # Clients check an ID token against the real time.
         await reach([care.north], care.node.clock.now_ms())

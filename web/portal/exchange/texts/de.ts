@@ -22,6 +22,7 @@ export default {
   "choice.means.opt-out.theirs": "In diesem Netz können behandelnde Einrichtungen die allgemeinen Daten finden und lesen, solange keine Ablehnung vorliegt. Sensible Daten brauchen eine Freigabe.",
   "choice.means.agreed": "Die Einrichtungen, die Sie behandeln, können Ihre allgemeinen Daten bis zu Ihrem Widerruf finden und lesen. Sensible Daten brauchen Ihre Freigabe, und Ihre Sperren gelten weiter. Wenn Sie in einem anderen Ihrer Konten abgelehnt haben, prüfen Sie auch dieses.",
   "choice.means.agreed.theirs": "Behandelnde Einrichtungen können die allgemeinen Daten bis zum Widerruf finden und lesen. Sensible Daten brauchen eine Freigabe, und Sperren gelten weiter.",
+  "choice.letters": "Ein einziger sensibler Abschnitt hält einen ganzen Brief zurück, zum Beispiel ein Antidepressivum in der Medikamentenliste. Die betroffene Person kann einen solchen Brief einzeln freigeben.",
   "choice.means.refused": "Einrichtungen können die Daten der anderen über Sie nur mit Ihrer Freigabe lesen. Jede liest weiter ihre eigenen, und der Notfallzugriff ändert sich nicht.",
   "choice.means.refused.theirs": "Einrichtungen können die Daten der anderen über diese Person nur mit einer Freigabe lesen. Jede liest weiter ihre eigenen, und der Notfallzugriff ändert sich nicht.",
   "choice.everywhere": "Ihre Wahl gilt bei allen Einrichtungen. Wer Sie kennt, kann sehen, dass sie von diesem Krankenhaus kommt.",

@@ -22,6 +22,7 @@ export default {
   "choice.means.opt-out.theirs": "In this network, the providers who treat this person can find and read the general records unless there is a refusal. Sensitive records need a permission.",
   "choice.means.agreed": "The providers who treat you can find and read your general records, until you withdraw. Sensitive records need your permission, and your blocks still apply. If you have refused in another of your accounts, check that account too.",
   "choice.means.agreed.theirs": "The providers who treat this person can find and read the general records, until the agreement is withdrawn. Sensitive records need a permission, and blocks still apply.",
+  "choice.letters": "One sensitive passage withholds a whole letter, for example an antidepressant in a list of medicines. The patient can release such a letter to its addressee.",
   "choice.means.refused": "Providers cannot read each other's records about you without your permission. Each can still read its own, and emergency access does not change.",
   "choice.means.refused.theirs": "Providers cannot read each other's records about this person without a permission. Each can still read its own, and emergency access does not change.",
   "choice.everywhere": "Your choice applies at every provider. Those who know you can see that it comes from this hospital.",

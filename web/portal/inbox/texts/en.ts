@@ -112,6 +112,8 @@ export default {
   "today.kind.result": "Result",
   "today.kind.corrected-result": "Corrected result",
   "today.kind.letter": "Letter",
+  "today.kind.withheld-letter": "Addressee cannot read the letter",
+  "today.explanation.withheld-letter": "Open this item to see which passages withhold the letter. The patient can release it, or you can send a shortened copy.",
   "today.kind.referral": "Referral",
   "today.kind.order": "Order",
   "today.kind.overdue-order": "Order without a result",

@@ -101,6 +101,8 @@ export default {
   "release.unconfirmed": "Freigegeben. Wer die allgemeinen Unterlagen lesen darf, kann jetzt auch dieses Dokument lesen. Es gilt als unbestätigt, bis die betroffene Person oder ihre Vertretung es bestätigt.",
   "release.sensitive": "Dieses Dokument bleibt geschützt, weil es ein sensibles Thema erwähnt, als vertraulich gekennzeichnet ist oder zu einem sensiblen Eintrag gehört.",
   "release.pending": "Die Freigabe ist in Ihrer Einrichtung gespeichert und wird wirksam, sobald das Netzwerk sie bestätigt.",
+  "release.copying": "Dieses Dokument hat eine große Datei, daher dauert die Freigabe etwas. Sie läuft weiter, wenn Sie diese Seite verlassen.",
+  "release.progress": "Fortschritt der Freigabe",
   "release.count": { one: "Das Dokument wurde als allgemein freigegeben.", other: "{count} Dokumente wurden als allgemein freigegeben." },
   "source.doubtful": "Möglicherweise gibt es weitere Unterlagen bei: {names}.",
   "source.unasked": "Diese Person wurde noch nicht zum Datenaustausch befragt.",

@@ -101,6 +101,8 @@ export default {
   "release.unconfirmed": "Released. Everyone who may read the general records can now read this document, marked as unconfirmed until the patient or a guardian confirms it.",
   "release.sensitive": "This document stays restricted, because it mentions a sensitive topic, is labelled as confidential, or belongs to a sensitive record.",
   "release.pending": "The release is stored at your institution, and takes effect when the network confirms it.",
+  "release.copying": "This document has a large file, so its release takes a while. It continues if you leave this page.",
+  "release.progress": "Progress of the release",
   "release.count": { one: "The document was released as general.", other: "{count} documents were released as general." },
   "source.doubtful": "Possible records elsewhere: {names}.",
   "source.unasked": "This person has not been asked about sharing.",

@@ -62,6 +62,8 @@ export default {
   "referral.awaited": "Die Person wurde gebeten, {institution} die nötigen Daten lesen zu lassen. Sie entscheidet im Portal unter „Überweisungen“ oder am Empfang unter „Datenaustausch“.",
   "referral.undelivered": "Der Empfänger wurde noch nicht erreicht, und Ihre Einrichtung versucht es weiter. Rufen Sie in dringenden Fällen an.",
   "referral.unshared": "Der Auftrag nennt ein Dokument, das Sie zurzeit nicht lesen können.",
+  "referral.letter.withheld": "{institution} kann den vollständigen Brief nicht lesen.",
+  "referral.letter.remedy": "Gründe und Möglichkeiten ansehen",
   "referral.inChart": "In der Akte lesen",
   "referral.accept": "Annehmen",
   "referral.decline": "Ablehnen",

@@ -62,6 +62,8 @@ export default {
   "referral.awaited": "Waiting for the patient, who has been asked to let {institution} read the records that this needs. The patient decides in the portal, under Referrals, or at reception, under Sharing.",
   "referral.undelivered": "The recipient has not been reached yet, and your institution keeps trying. Telephone if it is urgent.",
   "referral.unshared": "The request names a document that you cannot read at present.",
+  "referral.letter.withheld": "{institution} cannot read the complete letter.",
+  "referral.letter.remedy": "See why, and what you can do",
   "referral.inChart": "Read it in the chart",
   "referral.accept": "Accept",
   "referral.decline": "Decline",

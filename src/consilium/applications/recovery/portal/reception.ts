@@ -16,6 +16,7 @@ import { nameOrId, type Patient, quarterDays, saveRequest, searchFor, textField 
 import { type Details, detailsFields, detailsOf, type Likeness, likenessNotes, type Person, personSummary } from "./details.ts";
 import { type Invitation, invitationLetter } from "./invitation.ts";
 import type { SharingStatus } from "./sharing-api.ts";
+import "consilium-web/portal/letters/desk.ts";
 import "./sharing.ts";
 
 const HOUR_MS = 60 * 60 * 1000;
@@ -199,7 +200,8 @@ class ReceptionPage extends WorkPage {
       <cs-refusal .error=${this.failure}></cs-refusal>
       ${patient.is_managed && !canEnrol ? html`<p>${t("refused.recovery.has_guardian")}</p>` : nothing}
       ${this.#sharing?.account === patient.account ? keyed(this.#sharing, html`<cs-sharing-desk .api=${this.api} .account=${patient.account}
-        .status=${this.#sharing.status} .patientText=${patientText}></cs-sharing-desk>`) : nothing}`;
+        .status=${this.#sharing.status} .patientText=${patientText}></cs-sharing-desk>
+        <cs-letter-desk .shift=${this.shift} .patientText=${patientText} .account=${patient.account}></cs-letter-desk>`) : nothing}`;
   }
 
   #newDevice(patient: Patient, kind: AccountOffer["kind"]): unknown {

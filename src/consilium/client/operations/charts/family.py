@@ -30,16 +30,18 @@ class Rules(NamedTuple):
     content: Rule
     originals: Rule
     specimens: Rule
+    copies: Rule
 
 
 PARTS_BY_ACTION: Final[Mapping[Action, Rules]] = {
-    "erase": Rules("unshared", "unshared", "unshared", "own", "unshared"),
-    "withhold": Rules("all", "all", "all", "all", "all"),
-    "relabel": Rules("own", "own", "own", "own", "own"),
-    "move": Rules("own", "own", "own", "unshared", "unshared"),
-    "export": Rules("own", "own", "own", "unshared", "own"),
+    "erase": Rules("unshared", "unshared", "unshared", "own", "unshared", "all"),
+    "withhold": Rules("all", "all", "all", "all", "all", "all"),
+    "relabel": Rules("own", "own", "own", "own", "own", "none"),
+    "move": Rules("own", "own", "own", "unshared", "unshared", "none"),
+    "export": Rules("own", "own", "own", "unshared", "own", "none"),
     # The copy or correction that replaces a record still needs its results, files and original.
-    "replace": Rules("none", "none", "unshared", "none", "none"),
+    # A shortened copy would lose its letter, and could stay in the wrong patient's chart.
+    "replace": Rules("none", "none", "unshared", "none", "none", "all"),
 }
 CONTEXT_TYPES: Final = (
     *("Coverage", "Device", "Encounter", "Location", "Medication", "Organization", "Patient"),
@@ -85,6 +87,7 @@ class Family:
         files: The Binaries that attachments name.
         content: The listings, and the content records that hold a study's images or a large file's bytes.
         originals: The HL7 v2 messages, C-CDA documents and uploaded health cards that contain any of these records.
+        copies: The shortened copies of a letter.
         shared: The records outside the family that share each part.
         is_complete: Whether all records of the named records' authors were read. If not, an original may be missing.
     """
@@ -118,7 +121,7 @@ class Family:
         rules = PARTS_BY_ACTION["withhold"]
         member_ids, parts = self._reach(rules, ())
         self.versions = chart.living_ids & self._named_ids
-        result_ids, self.files, content_ids, self.originals, specimen_ids = (
+        result_ids, self.files, content_ids, self.originals, specimen_ids, self.copies = (
             self._living([part for part in parts if part.kind == kind]) for kind in Rules._fields
         )
         self.results = result_ids | specimen_ids
@@ -162,6 +165,9 @@ class Family:
                 )
                 part_kind = "specimens" if chart.type_of(min(part_ids)) == "Specimen" else kind
                 self._parts[record_id].append(_Part(part_kind, frozenset(part_ids), is_own))
+        if links.shortened:
+            for letter_id in chart.by_author_of(record_id, chart.targets(record_id, links.shortened)):
+                self._parts[letter_id].append(_Part("copies", frozenset(chart.versions([record_id]))))
         converted_ids = chart.uploaded_with(record_id)
         if record_id in self._named_ids:  # The patient uploaded the card and its doses together.
             self._parts[record_id] += (_Part("results", frozenset([dose_id])) for dose_id in converted_ids)

@@ -19,6 +19,7 @@ from consilium.client.crypto.listing_types import described_type
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE as ORIGINAL_TITLE
 from consilium.client.documents.listings import objects_in, parse_object
 from consilium.client.operations.network.history import RecordLine
+from consilium.formats.fhir.letters import original_of
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
 _MENTIONED_URL: Final = re.compile(rf"{_FILE_URL.pattern}|(.*/)?Specimen/[^/]+")
@@ -40,6 +41,7 @@ class Links(NamedTuple):
         mentions: The URLs of the files and specimens that it only shows or refers to.
         results: The references to a report's results, a panel's members and their specimens.
         converted: The references to the records that were converted from an original.
+        shortened: The name of the letter of which it is a shortened copy.
     """
 
     header: HeaderFields = HeaderFields("Binary", "", "application/octet-stream")
@@ -48,6 +50,7 @@ class Links(NamedTuple):
     results: Collection[str] = ()
     converted: Collection[str] = ()
     content_ids: Collection[bytes] = ()
+    shortened: str = ""
 
 
 def links_of(header: HeaderFields, payload: bytes) -> Links:
@@ -70,6 +73,7 @@ def links_of(header: HeaderFields, payload: bytes) -> Links:
         _unversioned(_texts(members, "reference")),
         _unversioned(_texts(resource.get("context"), "reference")) if is_original else (),
         content_ids_in(payload),
+        original_of(resource),
     )
 
 

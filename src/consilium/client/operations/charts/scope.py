@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -17,6 +17,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent.withholding_conditions import is_withholding
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
+from consilium.contracts.access.consent import PERMIT
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
 from consilium.contracts.access.personal_denials import blocked_compartments, denied_compartments
@@ -37,6 +38,8 @@ class Scope:
     `has_general_consent` is like `has_all_general`, but ignores the single records that the patient has withheld.
     `blocked` lists the compartments that the patient has denied to the reader by name. It equals `denied` unless the
     reader is an institution, which can always read its own records. `grantors` granted the consents that apply.
+    `selective` lists the permitted sensitive compartments in which only selected records are permitted, such as one
+    released letter.
     """
 
     general: tuple[bytes, ...] = ()
@@ -47,6 +50,7 @@ class Scope:
     has_general_consent: bool = False
     blocked: frozenset[bytes] = frozenset()
     grantors: frozenset[bytes] = field(default=frozenset(), compare=False)
+    selective: frozenset[bytes] = field(default=frozenset(), compare=False)
 
     @property
     def has_all_general(self) -> bool:
@@ -61,6 +65,14 @@ class Scope:
         return bool(self.general) and (self.permitted - self.conditional - self.denied).issuperset(
             self.sensitive
         )
+
+    def without_selective(self) -> Scope:
+        """Return the scope without the permits for selected records, which say nothing about any other record.
+
+        Returns:
+            A scope whose `permitted` has none of the `selective` compartments.
+        """
+        return replace(self, permitted=self.permitted - self.selective)
 
     def permits(self, line: RecordLine) -> bool:
         """Return whether the reader may read all compartments of a record.
@@ -134,7 +146,19 @@ def _scope(reader: bytes, purpose: str, patient: bytes, time_ms: int, state: Sta
         and withholding_digests.issuperset(rulings[compartment].obligations)
         for compartment in general_ids
     )
+    whole_consents = tuple(
+        (consent_id, consent)
+        for consent_id, consent in facts.consents
+        if not all(provision.conditional for provision in consent.provisions if provision.effect == PERMIT)
+    )
+    whole_facts = replace(facts, consents=whole_consents)
     return Scope(
+        selective=frozenset(
+            compartment
+            for compartment, ruling in rulings.items()
+            if ruling.allow and ruling.obligations and compartment not in general_ids
+            if not decide(Question(whole_facts, compartment, False, purpose, time_ms)).allow
+        ),
         grantors=frozenset(consent.granted_by for _, consent in facts.consents),
         general=general_ids,
         sensitive=tuple(

@@ -78,7 +78,7 @@ export default {
   "exchange.now.refused": "Die Person hat abgelehnt.",
   "exchange.now.paused": "Der Austausch ruht bis zu einer Prüfung.",
   "exchange.now.recorder": "{name} hat das am {date} erfasst.",
-  "exchange.terms": "Jede Einrichtung in diesem Netz darf nach mir suchen. Solange sie mich behandelt, darf ihr Personal bis zu meinem Widerruf meine allgemeinen Daten der anderen lesen. Derzeit sind das {names}, und weitere können beitreten. Sensible Daten brauchen eine eigene Freigabe.",
+  "exchange.terms": "Jede Einrichtung in diesem Netz darf nach mir suchen. Solange sie mich behandelt, darf ihr Personal bis zu meinem Widerruf meine allgemeinen Daten der anderen lesen. Derzeit sind das {names}, und weitere können beitreten. Sensible Daten brauchen eine eigene Freigabe. Ein einziger sensibler Abschnitt hält einen ganzen Brief zurück, zum Beispiel ein Antidepressivum in der Medikamentenliste. Einen solchen Brief kann ich einzeln freigeben.",
   "exchange.reach": "Das gilt bei allen Einrichtungen.",
   "exchange.reach.local": "Das gilt hier und bei den Einrichtungen, die mit diesem Konto verknüpft sind.",
   "exchange.limits": "Es beendet meine früheren Freigaben, sofern ich sie nicht behalte. Jede Einrichtung liest weiter ihre eigenen Daten, und der Notfallzugriff ändert sich nicht.",

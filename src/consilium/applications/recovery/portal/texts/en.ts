@@ -78,7 +78,7 @@ export default {
   "exchange.now.refused": "The patient has refused.",
   "exchange.now.paused": "Sharing is paused until a reviewer decides.",
   "exchange.now.recorder": "{name} recorded this on {date}.",
-  "exchange.terms": "Every provider in this network may search for me. While it treats me, its staff may read my general records from the others, until I withdraw. The providers are now {names}, and more can join. Sensitive records need a separate permission.",
+  "exchange.terms": "Every provider in this network may search for me. While it treats me, its staff may read my general records from the others, until I withdraw. The providers are now {names}, and more can join. Sensitive records need a separate permission. One sensitive passage withholds a whole letter, for example an antidepressant in a list of medicines. I can release such a letter to its addressee.",
   "exchange.reach": "This applies at every provider.",
   "exchange.reach.local": "This applies here and at the providers that are linked to this account.",
   "exchange.limits": "It ends my earlier permissions unless I keep them. Each provider can still read its own records, and emergency access does not change.",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from consilium.formats.fhir.letters import ADDRESSEE
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.identity import document_number
 from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
@@ -60,6 +61,7 @@ def document(txa: Segment, contents: Sequence[Segment], orders: Sequence[Segment
     parent = relation and _identifier(txa, 13)
     return without_empty(
         resourceType="DocumentReference",
+        extension=[{"url": ADDRESSEE, "valueReference": doctor} for doctor in each(_addressee, txa, 23)],
         masterIdentifier=_identifier(txa, 12),
         identifier=present(without_empty(value=txa.peek(12) or document_number(txa, 12))),
         status=lookup(txa, 19, _AVAILABILITY) or "current",
@@ -96,6 +98,12 @@ def attached_files(contents: Sequence[Segment]) -> Json | None:
         content=[{"attachment": attachment} for attachment in files],
         context=without_empty(period=without_empty(start=moment(contents[0], 14))),
     )
+
+
+def _addressee(txa: Segment, field: int, repetition: int) -> Json | None:
+    """Convert an addressee. Its number stays an identifier even if the sender gives no name."""
+    doctor, number = person(txa, field, repetition), txa.text(field, 1, repetition)
+    return {"identifier": {"value": number}, **doctor} if doctor and number else doctor
 
 
 def _identifier(txa: Segment, field: int) -> Json | None:

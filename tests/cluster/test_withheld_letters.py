@@ -1,0 +1,383 @@
+"""A letter with one sensitive line reaches its addressee by a release or as a copy, in strict mode."""
+
+import asyncio
+import base64
+import json
+from contextlib import asynccontextmanager
+from io import BytesIO
+from types import SimpleNamespace
+from uuid import uuid4
+
+import pytest
+
+from consilium import sdk
+from consilium.appkit.cli.inputs import open_wallet
+from consilium.appkit.cli.patient_lists import patients_in
+from consilium.client.operations.consent.consent import grant_provisions
+from consilium.client.operations.network.history import records_of
+from consilium.client.patient_calls import PatientChannel
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE
+from consilium.contracts.access.consent import PERMIT, Provision
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.conditions import Condition
+from consilium.formats.fhir.letters import ADDRESSEE
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.application_gateway import LOCAL_POLL
+from tests.cluster.letter_fixtures import DOCTOR_NUMBER, LINES, SENSITIVE_LINE, SHORTENED_TEXT, send_letter
+from tests.cluster.ordinary_care_fixtures import (
+    HOSPITAL,
+    PRACTICE,
+    claimed_session,
+    create,
+    now,
+    search,
+    send,
+    strict_gateway,
+)
+
+pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(500)]
+
+WHOLE_TEXT = "\n".join(LINES)
+OTHER_LINES = (*LINES[:2], "Citalopram 20 mg in the evening")
+
+
+async def eventually(read, expected):
+    assert await LOCAL_POLL.poll(read, lambda value: value == expected) == expected
+
+
+def encoded(text):
+    return {"contentType": "text/plain", "data": base64.b64encode(text.encode()).decode()}
+
+
+async def items_of(doctor, kind):
+    return [item for item in (await doctor.get("/staff/inbox")).json["items"] if item["kind"] == kind]
+
+
+async def expect_items(doctor, kind, count):
+    items = await LOCAL_POLL.poll(lambda: items_of(doctor, kind), lambda items: len(items) == count)
+    assert len(items) == count
+    return items
+
+
+async def expect_letters(doctor, patient, *expected):
+    """Wait until a doctor's FHIR search gives current letters with these last lines, and return their texts."""
+
+    async def texts():
+        documents = await search(doctor, "DocumentReference", patient) or []
+        files = [
+            document["content"][0]["attachment"] for document in documents if document["status"] == "current"
+        ]
+        return [base64.b64decode(file["data"]).decode().strip() for file in files if "data" in file]
+
+    def is_expected(found):
+        return len(found) == len(expected) and all(
+            any(text.endswith(end) for text in found) for end in expected
+        )
+
+    found = await LOCAL_POLL.poll(texts, is_expected)
+    assert is_expected(found), found
+    return found
+
+
+async def expect_state(doctor, path, state):
+    async def read():
+        return (await doctor.get(path)).json.get("state")
+
+    await eventually(read, state)
+
+
+@asynccontextmanager
+async def two_gateways(cluster, port, account):
+    """Start both gateways. The practice treats Ada, and the hospital knows Dr Moss by his national number."""
+    async with strict_gateway(cluster, PRACTICE) as receiving:
+        moss, colleague = [
+            await receiving.person(name, "clinician", licensed=True) for name in ("Dr Moss", "Dr Orr")
+        ]
+        recipient = await receiving.service(scope="system/*.cruds")
+        visit = {"resourceType": "Encounter", "status": "in-progress", "class": {"code": "AMB"}}
+        visit |= {
+            "subject": {"reference": f"Patient/{account.hex()}"},
+            "period": {"start": now(cluster).isoformat()},
+        }
+        await create(receiving, recipient, visit)
+        doctors = {"intake.doctors": [f"{DOCTOR_NUMBER}={moss.wallet.identity.hex()}"]}
+        change_config(cluster.nodes[HOSPITAL].path / CONFIG_FILE, doctors, {})
+        async with strict_gateway(cluster, HOSPITAL, mllp_port=str(port)) as sending:
+            sender = await sending.service(scope="system/*.cruds")
+            await create(sending, sender, visit)
+            lee = await sending.person("Dr Lee", "clinician", licensed=True)
+            yield SimpleNamespace(
+                sending=sending, sender=sender, lee=lee, recipient=recipient, moss=moss, colleague=colleague
+            )
+
+
+async def release_as_patient(ada, member, record_id):
+    """Do what the portal does, and return the consent's id."""
+    channel = await PatientChannel.open(ada, "referrals", member)
+    (letter,) = [view for view in json.loads(await channel.call("letters")) if view["record"] == record_id]
+    compartments, names, consent_ids = (
+        list(map(bytes.fromhex, letter[name])) for name in ("compartments", "names", "consent_ids")
+    )
+    actors, until_ms = [bytes.fromhex(letter["addressee"])], ada.clock_ms + DAY_MS
+    await grant_provisions(
+        ada,
+        [Provision(0, PERMIT, actors, ["TREAT"], compartments, 0, until_ms, True)],
+        conditions=[Condition(0, instances=names, institutions=[member])],
+        identifier=consent_ids[0],
+    )
+    return consent_ids[0]
+
+
+async def test_a_patient_without_a_phone_releases_one_letter_at_the_desk(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
+        folder = cluster.nodes[HOSPITAL].path / "patients"
+        async with strict_gateway(cluster, HOSPITAL, mllp_port=str(port)):
+            await send(cluster, port, "ADT^A28^ADT_A05", "PV1|1|N")
+            (account,) = await LOCAL_POLL.poll(lambda: asyncio.to_thread(patients_in, folder))
+            assert await LOCAL_POLL.poll(lambda: records_of(cluster.clients[HOSPITAL], account))
+        await cluster.wait_level()
+        ada = cluster.session(HOSPITAL, await asyncio.to_thread(open_wallet, folder / account.hex(), None))
+        practice, patient = cluster.session(PRACTICE).identity, account.hex()
+        await sdk.consent.grant(ada, practice, ["TREAT"], not_after_ms=ada.clock_ms + 30 * DAY_MS)
+
+        async with two_gateways(cluster, port, account) as sides:
+            lee, moss = sides.lee, sides.moss
+            desk = await sides.sending.person("Rita", "recovery.receptionist")
+            await send_letter(cluster, port, "D1")
+            (item,) = await expect_items(lee, "withheld-letter", 1)
+            path, desk_path = item["link"].replace("#", "/staff"), f"/staff/sharing/{patient}/letters"
+            review = (await lee.get(path)).json
+            assert (review["state"], review["addressee_name"]) == ("withheld", "Dr Peter Moss")
+            assert review["passages"] == [{"text": SENSITIVE_LINE, "categories": ["psychiatry"]}]
+            assert (await desk.get(path)).status == 403
+            await expect_letters(moss, patient)
+            assert await items_of(moss, "letter") == []
+
+            listing = await desk.get(desk_path)
+            assert not any(word in listing.text for word in ("Sertraline", "psychiatry", "Discharge"))
+            (letter,) = listing.json["letters"]
+            await send_letter(cluster, port, "D2", OTHER_LINES)
+            await expect_items(lee, "withheld-letter", 2)
+            form, release_path = (
+                {"record": letter["record"], "reference": "Folder 7"},
+                f"{desk_path}/{letter['id']}",
+            )
+            assert (await desk.put(release_path, form | {"reference": " "})).status == 400
+            for _ in range(2):
+                reply = await desk.put(release_path, form)
+                assert reply.status == 200, reply.text
+            await expect_letters(moss, patient, WHOLE_TEXT)
+            (arrival,) = await expect_items(moss, "letter", 1)
+            assert arrival["parts"][0]["record"] == letter["record"]
+            await expect_letters(sides.colleague, patient)
+            await expect_state(lee, path, "released")
+            await expect_items(lee, "withheld-letter", 1)
+
+            # A correction of the same letter needs no second release, and the other letter needs its own.
+            corrected_lines = (*LINES, "Furosemide 20 mg in the morning")
+            await send_letter(cluster, port, "D1", corrected_lines, "T08")
+            await expect_letters(moss, patient, corrected_lines[-1])
+            (other,) = [view for view in (await desk.get(desk_path)).json["letters"] if view["can_release"]]
+            assert (
+                await desk.put(f"{desk_path}/{other['id']}", form | {"record": other["record"]})
+            ).status == 200
+            await expect_letters(moss, patient, corrected_lines[-1], OTHER_LINES[-1])
+            await expect_items(moss, "letter", 2)
+
+            assert (await desk.delete(release_path)).status == 200
+            await expect_letters(moss, patient, OTHER_LINES[-1])
+            await expect_items(moss, "letter", 1)
+            await expect_state(lee, path, "withheld")
+            await expect_items(lee, "withheld-letter", 0)
+
+            # A block overrides a release, so the desk refuses to record one.
+            await sdk.consent.grant(
+                ada,
+                moss.wallet.identity,
+                not_after_ms=ada.clock_ms + DAY_MS,
+                compartments="everything",
+                effect="deny",
+            )
+            await expect_state(lee, path, "blocked")
+            reply = await desk.put(release_path, form | {"record": (await lee.get(path)).json["record"]})
+            assert "letters.not_releasable" in reply.text
+
+
+async def test_a_shortened_copy_reaches_the_addressee_and_follows_its_original(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
+        ada = await claimed_session(cluster, port)
+        patient = ada.identity.hex()
+        async with two_gateways(cluster, port, ada.identity) as sides:
+            lee, moss = sides.lee, sides.moss
+
+            async def send_copy(text):
+                (item,) = await expect_items(lee, "withheld-letter", 1)
+                path = item["link"].replace("#", "/staff")
+                review = (await lee.get(path)).json
+                return (
+                    path,
+                    review,
+                    await lee.post(f"{path}/copy", {"record": review["record"], "text": text}),
+                )
+
+            await send_letter(cluster, port, "D1")
+            _, review, reply = await send_copy(WHOLE_TEXT)
+            assert review["text"] == WHOLE_TEXT
+            assert (reply.status, SENSITIVE_LINE in reply.text) == (422, True)
+            path, review, reply = await send_copy(SHORTENED_TEXT)
+            assert reply.status == 201, reply.text
+            repeated = await lee.post(f"{path}/copy", {"record": review["record"], "text": SHORTENED_TEXT})
+            assert repeated.json == reply.json
+            (copy,) = await expect_letters(moss, patient, SHORTENED_TEXT)
+            assert copy.startswith("This is a shortened copy")
+            await expect_items(moss, "letter", 1)
+            await expect_state(lee, path, "copied")
+            await expect_items(lee, "withheld-letter", 0)
+
+            # A correction supersedes the copy, and the author is asked again.
+            new_line = "Furosemide 20 mg in the morning"
+            await send_letter(cluster, port, "D1", (*LINES, new_line), "T08")
+            await expect_letters(moss, patient)
+            _, review, reply = await send_copy(f"{SHORTENED_TEXT}\n{new_line}")
+            await expect_letters(moss, patient, new_line)
+
+            letter_id, copy_id = bytes.fromhex(review["record"]), bytes.fromhex(reply.json["id"])
+            plan = await sdk.withholding.plan_records(ada, [letter_id])
+            assert copy_id in plan.withheld
+            await sdk.withholding.apply(ada, plan)
+            await expect_letters(moss, patient)
+            # Custodians also refuse a copy that no denial names, because it is made later.
+            late = await lee.post(f"{path}/copy", {"record": review["record"], "text": LINES[0]})
+            await sides.sending.anchored(sides.sender, f"DocumentReference/{late.json['id']}")
+            chart = await sdk.charts.read_chart(
+                cluster.session(PRACTICE), cluster.clients, "TREAT", ada.identity
+            )
+            assert not any(b"Shortened copy" in bytes(record.payload) for record in chart)
+
+            # The withdrawal of another letter takes its copy out of the chart.
+            await send_letter(cluster, port, "D2", OTHER_LINES)
+            _, _, reply = await send_copy(LINES[1])
+            await expect_letters(moss, patient, LINES[1])
+            await send_letter(cluster, port, "D2", (), "T11", "CA")
+            await expect_letters(moss, patient)
+
+            async def erased_ids():
+                lines = await records_of(cluster.clients[HOSPITAL], ada.identity)
+                return {line.record.hex() for line in lines if line.erased}
+
+            await sdk.erasure.request(ada, "objected", record_ids=[letter_id])
+            await cluster.wait_level()
+            assert {copy_id.hex(), late.json["id"]} <= await erased_ids()
+
+        # The author's own erasure of the withdrawn letter is followed by that of its copy.
+        await cluster.pass_time(seconds=31 * DAY_MS // 1_000)
+        for erasure_id in await sdk.erasure.pending(ada):
+            await sdk.erasure.carry_out(cluster.session(HOSPITAL), erasure_id)
+
+        async def is_requested():
+            requests = (await sdk.erasure.pending(ada)).values()
+            return any(bytes.fromhex(reply.json["id"]) in request.records for request in requests)
+
+        await eventually(is_requested, True)
+
+
+async def test_a_release_covers_a_letters_file_and_says_nothing_about_the_next_referral(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
+        ada = await claimed_session(cluster, port)
+        patient, subject = ada.identity.hex(), {"reference": f"Patient/{ada.identity.hex()}"}
+        hospital, practice = (cluster.session(index).identity for index in (HOSPITAL, PRACTICE))
+        async with two_gateways(cluster, port, ada.identity) as sides:
+            lee, moss, file_url = sides.lee, sides.moss, uuid4().urn
+            document = {"resourceType": "DocumentReference", "status": "current", "subject": subject}
+            doctor = {"reference": f"Practitioner/{moss.wallet.identity.hex()}"}
+            addressed = document | {
+                "extension": [{"url": ADDRESSEE, "valueReference": doctor}],
+                "content": [{"attachment": {"contentType": "text/plain", "url": file_url}}],
+            }
+            entries = [
+                {
+                    "fullUrl": url,
+                    "resource": resource,
+                    "request": {"method": "POST", "url": resource["resourceType"]},
+                }
+                for url, resource in (
+                    (uuid4().urn, addressed),
+                    (file_url, {"resourceType": "Binary"} | encoded(WHOLE_TEXT)),
+                )
+            ]
+            reply = await sides.sender.post(
+                "/fhir", {"resourceType": "Bundle", "type": "transaction", "entry": entries}
+            )
+            assert reply.status == 200, reply.text
+            (item,) = await expect_items(lee, "withheld-letter", 1)
+            review = (await lee.get(item["link"].replace("#", "/staff"))).json
+            assert [passage["text"] for passage in review["passages"]] == [SENSITIVE_LINE]
+            await release_as_patient(ada, hospital, review["record"])
+            await expect_items(moss, "letter", 1)
+            (letter,) = await LOCAL_POLL.poll(lambda: search(moss, "DocumentReference", patient))
+            file = await moss.get(
+                "/fhir/Binary/" + letter["content"][0]["attachment"]["url"].rpartition("/")[2]
+            )
+            assert SENSITIVE_LINE in file.text or encoded(WHOLE_TEXT)["data"] in file.text
+
+            # A large scan is stored apart from its Binary, and only its lack of a text withholds it.
+            scan, headers = b"II*\0" + bytes(9 * 1024**2), {"X-Security-Context": subject["reference"]}
+            upload = await sides.sender.post(
+                "/fhir/Binary", BytesIO(scan), content_type="image/tiff", headers=headers
+            )
+            scan_path = f"Binary/{upload.json['id']}"
+            content = [{"attachment": {"contentType": "image/tiff", "url": scan_path}}]
+            scan_id = await create(sides.sending, sides.sender, addressed | {"content": content})
+            (item,) = await expect_items(lee, "withheld-letter", 1)
+            review = (await lee.get(item["link"].replace("#", "/staff"))).json
+            assert (review["passages"], review["text"], review["has_unread_part"]) == ([], "", True)
+            await release_as_patient(ada, hospital, scan_id)
+            await expect_items(moss, "letter", 2)
+            assert len(await search(moss, "DocumentReference", patient)) == 2
+            assert (await moss.get(f"/fhir/{scan_path}", headers={"Accept": "*/*"})).body == scan
+
+            async def refer(title, lines):
+                letter_id = await create(
+                    sides.sending,
+                    sides.sender,
+                    document | {"content": [{"attachment": encoded("\n".join(lines))}]},
+                )
+                request = {
+                    "resourceType": "ServiceRequest",
+                    "status": "active",
+                    "intent": "order",
+                    "subject": subject,
+                }
+                request |= {
+                    "category": [{"coding": [{"system": "http://snomed.info/sct", "code": "3457005"}]}],
+                    "code": {"text": title},
+                    "performer": [{"reference": f"Organization/{practice.hex()}"}],
+                    "supportingInfo": [{"reference": f"DocumentReference/{letter_id}"}],
+                }
+                await create(sides.sending, sides.sender, request)
+                return letter_id
+
+            async def referrals():
+                views = (await lee.get("/staff/referrals?role=sender")).json["referrals"]
+                return {
+                    view["title"]: (
+                        [letter["state"] for letter in view["withheld_letters"]],
+                        bool(view["awaited"]),
+                    )
+                    for view in views
+                }
+
+            letter_id = await refer("Kidney clinic", OTHER_LINES)
+            await eventually(referrals, {"Kidney clinic": (["withheld"], True)})
+            await release_as_patient(ada, hospital, letter_id)
+            await eventually(referrals, {"Kidney clinic": (["released"], False)})
+            await expect_letters(sides.colleague, patient, OTHER_LINES[-1])
+            await refer("Eye clinic", LINES)
+            await eventually(
+                referrals, {"Kidney clinic": (["released"], False), "Eye clinic": (["withheld"], True)}
+            )
+            await expect_letters(sides.colleague, patient, OTHER_LINES[-1])
