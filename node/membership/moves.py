@@ -73,6 +73,11 @@ def note_former_address(config: Config, address: str) -> None:
         _store(config, _Saved(address, saved.known))
 
 
+def addresses_after_moves(config: Config) -> dict[bytes, str]:
+    """Return the addresses that nodes have announced to this one, by their keys."""
+    return {move.key: move.address for move in _load(config).known.moves}
+
+
 def sign_move(node_key: SigningKey, chain_id: bytes, sequence: int, address: str) -> Move:
     """Return a node's statement of its new address."""
     return Move(node_key.public, sequence, address, node_key.sign(_digest(chain_id, sequence, address)))

@@ -218,6 +218,7 @@ async def test_two_members_that_move_at_once_find_each_other_and_an_old_statemen
             assert network.lake.address_of(network.ridge) == f"ridge.example:{port}"
             assert network.north.address_of(network.lake) == f"lake.example:{port}"
             assert network.messages == []
+    assert moves.addresses_after_moves(network.north.config)[network.lake.key] == "lake.example:3"
 
 
 async def test_a_move_leaves_an_address_in_the_configuration_file(network):

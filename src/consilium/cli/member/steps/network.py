@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from consilium.cli.context.nodes import target
 from consilium.cli.member.documents import invalid
 from consilium.cli.member.founders_file import Founders, read_cards, read_founders
@@ -29,6 +31,7 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import FoundingCard
 from consilium.node.membership.invitations import joining_node
 from consilium.node.membership.invitations.invitation import read_invitation
+from consilium.node.membership.moves import addresses_after_moves
 from consilium.runtime.transient_errors import is_node_error
 
 
@@ -144,6 +147,15 @@ def _update_peers(run: Run, network_files: NetworkFiles) -> None:
     peers = [
         card.peer for card in network_files.cards if card not in founder_cards or card.node_key in known_peers
     ]
+    announced_addresses = addresses_after_moves(
+        run.config
+    )  # A card has no date, so it may be older than a move.
+    run.outcome.notes += (
+        f"{peer.name} has announced the address {announced_addresses[peer.key]}, so the one on its card is not used."
+        for peer in peers
+        if peer.key != own_key and announced_addresses.get(peer.key, peer.address) != peer.address
+    )
+    peers = [replace(peer, address=announced_addresses.get(peer.key, peer.address)) for peer in peers]
     saved_peers = read_peers(run.config.peers_path) if run.config.peers_path.exists() else []
     unnamed_keys = {
         peer.key for peer in saved_peers if not peer.name
