@@ -64,6 +64,7 @@ def _examples(page: str) -> dict[str, Any]:
     }
 
 
+globals().update(_examples("README.md"))
 globals().update(_examples("docs/internals/testing.md"))
 globals().update(_examples("docs/guides/integrators/sdk.md"))
 

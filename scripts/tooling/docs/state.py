@@ -77,4 +77,4 @@ def _bytes(width: str) -> int:
 
 
 def _format_prefix(prefix: bytes) -> str:
-    return prefix.decode("ascii") if len(prefix) == 1 else f"0x{prefix.hex()}"
+    return prefix.decode("ascii") if len(prefix) == 1 and b"!" <= prefix <= b"~" else f"0x{prefix.hex()}"

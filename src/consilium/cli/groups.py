@@ -10,6 +10,7 @@ APPLICATIONS: Final = "Applications"
 SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Getting started": {
         "demo": "Run a guided demo on this computer.",
+        "node": "Create, run and inspect a node.",
         "cluster": "Run a local cluster with one process per node.",
         "keys": "Manage keys in passphrase-protected wallets.",
         "names": "Assign names to use instead of ids.",
@@ -50,7 +51,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "jobs": "Show the background jobs, and retry what has failed.",
         "support": "Collect diagnostics without secrets or personal data.",
         "inspect": "Show a Consilium file or a block as readable JSON.",
-        "node": "Create, run and inspect a node.",
         "database": "Check the institution's database, or move it to PostgreSQL.",
         "backup": "Back up and restore a whole institution.",
         "terminology": "Load the institution's value sets and drug tables.",
