@@ -54,7 +54,7 @@ interface OpenedChart {
   highlights?: Record<string, SourceRecord["highlight"]>;
 }
 
-/** An entry of the response to `GET /staff/copies/PATIENT` (gateway/writes/copy_progress.py). */
+/** An entry of the response to `GET /staff/copies/PATIENT` (gateway/staff/copy_progress.py). */
 export interface CopyProgress {
   resource: string;
   total_bytes: number;

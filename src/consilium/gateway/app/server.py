@@ -104,6 +104,7 @@ from consilium.gateway.staff import (
     filing_choices,
     note_categories,
 )
+from consilium.gateway.staff.copy_progress import CopyProgress
 from consilium.gateway.staff.launch_search import search_for_launch
 from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.reasons import AccessReasons
@@ -112,7 +113,6 @@ from consilium.gateway.staff.search_status import SearchStatus
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
-from consilium.gateway.writes.copy_progress import CopyProgress
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
 from consilium.gateway.writes.stored_files import StoredFiles
 from consilium.gateway.writes.uploads import UPLOADS, Uploads
@@ -508,7 +508,7 @@ async def serve(
     upload_classifier = await asyncio.to_thread(
         lambda: ImportClassifier(session, journal, table_of(database.config))
     )
-    stores.writer.stored_files = StoredFiles(session, contents, journal, upload_classifier, copy_progress)
+    stores.writer.stored_files = StoredFiles(session, contents, journal, upload_classifier, copy_progress.run)
     app[UPLOADS] = Uploads(contents, stores.writer, stores.writer.stored_files)
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]

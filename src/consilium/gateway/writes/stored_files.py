@@ -7,9 +7,10 @@ copies them, and the new version of the ImagingStudy names the copies.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from consilium.client.content_ids import CONTENT_URN, content_ids_in, with_copies
@@ -25,11 +26,10 @@ from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.file_entries import OWNER_TYPES, is_plain_file
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.files.renaming import image_renamer
-from consilium.gateway.files.storing import ContentStore
+from consilium.gateway.files.storing import Content, ContentStore
 from consilium.gateway.rest.files import allow_transfer
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode, encode
-from consilium.gateway.writes.copy_progress import CopyProgress
 from consilium.gateway.writes.errors import CONFLICT
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.gateway.writes.steps import Step
@@ -48,6 +48,11 @@ RECORDING_WAIT: Final = Retry(first_s=0.1, max_s=1.0, within_s=15.0)
 """The wait for a previous version that is still in the ingestion queue."""
 _BINARY_URL: Final = re.compile(r"Binary/([A-Za-z0-9.-]{1,64})(?:/_history/[^/]+)?")
 
+Reporting = Callable[
+    [bytes, bytes, str, Sequence[Content], Callable[[Sequence[Content]], Awaitable[object]]], Awaitable[None]
+]
+"""Stores a copy and reports its progress, as `staff.copy_progress.CopyProgress.run` does."""
+
 
 class StoredFiles:
     """Classifies and copies the files of planned writes. `session` is the institution's."""
@@ -58,9 +63,9 @@ class StoredFiles:
         store: ContentStore,
         journal: IntakeJournal,
         classifier: ImportClassifier,
-        progress: CopyProgress,
+        reporting: Reporting,
     ) -> None:
-        self._progress = progress
+        self._reporting = reporting
         self._session = session
         self._store = store
         self._journal = journal
@@ -189,10 +194,8 @@ class StoredFiles:
             copies = {source_id: renamer.renamed(source_id, copy) for source_id, copy in copies.items()}
         if copies:
             resource = f"{step.kind}/{step.id}"
-            async with self._progress.reporting(
-                writer, step.patient, resource, list(copies.values())
-            ) as contents:
-                await self._store.store(step.patient, payload.classes, contents)
+            store = partial(self._store.store, step.patient, payload.classes)
+            await self._reporting(writer, step.patient, resource, list(copies.values()), store)
         copy_ids = {source_id: copy.record_id for source_id, copy in copies.items()}
         return replace(step.request, version=step.before.entry.version, record=step.record, copies=copy_ids)
 

@@ -8,8 +8,8 @@ The gateway finishes a write even if its client has stopped waiting, so the port
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Literal
 
@@ -17,8 +17,8 @@ import msgspec
 import structlog
 from aiohttp import web
 
+from consilium.client.operations.records.contents import Content
 from consilium.database import Database
-from consilium.gateway.files.storing import Content
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.staff.draft_store import DraftStore, Limits
@@ -51,14 +51,18 @@ class CopyProgress:
         self._database = database
         self._store = DraftStore(database, "copy", LIMITS)
 
-    @asynccontextmanager
-    async def reporting(
-        self, writer: bytes, patient: bytes, resource: str, contents: Sequence[Content]
-    ) -> AsyncIterator[Sequence[Content]]:
-        """Yield contents that count their bytes, and report that count until the block ends."""
+    async def run(
+        self,
+        writer: bytes,
+        patient: bytes,
+        resource: str,
+        contents: Sequence[Content],
+        store: Callable[[Sequence[Content]], Awaitable[object]],
+    ) -> None:
+        """Store some contents, and report the count of their bytes meanwhile. Raises as `store`."""
         progress = Progress(patient.hex(), sum(content.size for content in contents))
         if progress.total_bytes < REPORTED_BYTES_MIN:
-            yield contents
+            await store(contents)
             return
         has_ended = asyncio.Event()
 
@@ -80,17 +84,18 @@ class CopyProgress:
                     await asyncio.wait_for(has_ended.wait(), REPORT_EVERY_S)
             await report()
 
-        reporter = asyncio.create_task(keep_reporting())
-        try:
-            yield [replace(content, pieces=counted(content)) for content in contents]
-            progress.state, progress.copied_bytes = "copied", progress.total_bytes
-        except Refused as refusal:
-            progress.error = refusal.code
-            raise
-        finally:
-            progress.state = "copied" if progress.state == "copied" else "failed"
-            has_ended.set()
-            await reporter
+        async def copy() -> None:
+            try:
+                await store([replace(content, pieces=counted(content)) for content in contents])
+                progress.state, progress.copied_bytes = "copied", progress.total_bytes
+            except Refused as refusal:
+                progress.error = refusal.code
+                raise
+            finally:
+                progress.state = "copied" if progress.state == "copied" else "failed"
+                has_ended.set()
+
+        await asyncio.gather(copy(), keep_reporting())
 
     def routes(self, token_resolver: TokenResolver) -> list[web.RouteDef]:
         """Return the route."""
