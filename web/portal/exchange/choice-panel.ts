@@ -55,6 +55,7 @@ class ChoicePanel extends Part {
       ${state === "refused" ? nothing : html`<p>${t("choice.letters")}</p>`}
       ${rule ? html`<details><summary>${t("choice.providers", { count: rule.providers.length })}</summary>
         <ul>${rule.providers.map((provider) => html`<li>${name(this.session, provider)}</li>`)}</ul></details>` : nothing}
+      <p class="soft">${t("sharing.form.operators")}</p>
       ${mayChoose ? html`<div class="buttons">
         ${state === "agreed" ? nothing : html`<button @click=${() => this.#choose("agreed")}>${t("choice.agree")}</button>`}
         ${state === "refused" && !choices.copied ? nothing : html`<button class="second" @click=${() => this.#choose("refused")}>${t("choice.refuse")}</button>`}

@@ -448,7 +448,7 @@ export default {
   "sharing.form.until": "Wie lange?",
   "sharing.form.forever": "Bis ich es zurücknehme",
   "sharing.form.lease": "Solange ich für diese Person spreche",
-  "sharing.form.operators": "Wer die Server des Netzes betreibt, sieht, wen Sie hier nennen, wer Sie behandelt und wer Ihre Einträge liest, aber nicht deren Inhalt.",
+  "sharing.form.operators": "Wer die Server des Netzes betreibt, sieht, wer eine Person behandelt, wer eine Erlaubnis hat und wer die Einträge liest, aber nicht deren Inhalt.",
   "sharing.form.effect": "Was sich dadurch ändert",
   "sharing.form.first": "Wählen Sie jemanden, dann steht hier, was sich ändert.",
   "sharing.form.none": "Wählen Sie mindestens eine Art von Daten.",

@@ -448,7 +448,7 @@ export default {
   "sharing.form.until": "For how long?",
   "sharing.form.forever": "Until I take it back",
   "sharing.form.lease": "For as long as I act for this person",
-  "sharing.form.operators": "The people who run the network's servers can see whom you name here, who treats you and who reads your records, but not what your records say.",
+  "sharing.form.operators": "The people who run the network's servers can see who treats a patient, who has permission and who reads the records, but not what the records say.",
   "sharing.form.effect": "What this changes",
   "sharing.form.first": "Choose someone to see what changes.",
   "sharing.form.none": "Choose at least one type of record.",
