@@ -42,6 +42,8 @@ LOG_PREFIXES: Final = (keys.READING_LOG, keys.READING_BATCH)
 """The commitments to an institution's log of reads. They show when care happens, and every patient verifies them."""
 CARER_PREFIXES: Final = (keys.GRANTS, keys.TREATING, keys.TIES, keys.SUMMARY, keys.MANDATED, keys.GLASSES_OF)
 """State entries that are stored under a patient and a second party, who may treat that patient."""
+AUTHOR_PREFIXES: Final = (keys.KEEPERS, keys.ERASED_COMPARTMENT)
+"""State entries that are stored under a compartment, and lead to the authors of its records."""
 PART_ALIGNMENT_BYTES: Final = 8
 
 _CREDENTIAL_KINDS: Final = frozenset({"credential.issued", "credential.revoked"})
@@ -92,7 +94,12 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
     if key.startswith(keys.DECISION):  # It concerns several patients, so only its reader sees it.
         decision = access.DECISIONS.decode(state.get(key) or b"")
         return caller is not None and caller in (decision.reader, decision.institution)
-    if visitor := visitor_of(credentials, state):
+    visitor = visitor_of(credentials, state)
+    if key.startswith(AUTHOR_PREFIXES) and caller is not None and caller != patients[0]:
+        if visitor is None and not _acts_for(state, caller, patients[0], credentials):
+            return False
+        return (visitor or _invited(state, caller, credentials)).may_see_authors(state, key, patients[0])
+    if visitor is not None:
         return visitor.may_read_state(state, key, possible_ids, patients)
     if not patients:
         is_patient = _identity_kind(state, caller) == identity.PATIENT
@@ -117,6 +124,9 @@ def patients_of_key(state: StateReader, key: bytes) -> list[bytes]:
         and (record := records.RECORDS.get(state, possible_ids[0]))
     ):
         return [records.patient_of(state, record)]
+    is_under_compartment = key.startswith(AUTHOR_PREFIXES) and possible_ids
+    if is_under_compartment and (compartment := records.COMPARTMENTS.get(state, possible_ids[0])):
+        return [compartment.patient]
     if key.startswith(keys.DECISION):
         verdicts = [] if (raw := state.get(key)) is None else access.DECISIONS.decode(raw).verdicts
         patients = sorted({verdict.patient for verdict in verdicts if verdict.patient is not None})

@@ -65,7 +65,7 @@ PERMISSION_EVENTS: Final = (
 """The prefixes of the kinds of event, other than consents, after which a guest or a relative reloads an open chart."""
 CHART_ENTRIES: Final = (
     *(keys.IDENTITY, keys.PATIENT, keys.ACCOUNT, keys.PREFERENCES, keys.DEATH, keys.ERASED_PATIENT),
-    *(keys.KEEPERS, keys.ADDED_CUSTODIANS, keys.KEY_HISTORY, keys.SUSPENSION, keys.PROTECTION, keys.CHOICES),
+    *(keys.ADDED_CUSTODIANS, keys.KEY_HISTORY, keys.SUSPENSION, keys.PROTECTION, keys.CHOICES),
 )
 """The state entries that a client needs to read or write a chart."""
 BLOCKED_PURPOSES: Final = ("TREAT", "HPAYMT")
@@ -209,6 +209,17 @@ class Visitor(NamedTuple):
         is_for_group = key.startswith(keys.GRANTS) and key[-ID_BYTES:] in {EVERYBODY, *self.parties(state)}
         is_needed = names_caller or is_for_group or key.startswith(CHART_ENTRIES)
         return is_needed and all(self.is_involved(state, patient) for patient in patients)
+
+    def may_see_authors(self, state: StateReader, key: bytes, patient: bytes) -> bool:
+        """Return whether the caller may read a compartment's replica holders or tombstones."""
+        if self.is_own_staff and not self.is_blocked(state, patient):
+            return True
+        if key.startswith(keys.KEEPERS):
+            return False
+        compartment = key[1 : 1 + ID_BYTES]
+        if is_general(state, compartment):
+            return self.is_invited or self.is_involved(state, patient)
+        return compartment in self.compartments(state, patient) | self.own_compartments(state, patient)
 
     def may_query(self, state: StateReader, subject: bytes | None, kinds: Collection[str] | None) -> bool:
         """Return whether the caller may ask for these events. `VisibleEvents` must still filter the result."""

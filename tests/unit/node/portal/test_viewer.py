@@ -124,6 +124,24 @@ async def test_a_patients_identity_is_hidden_from_strangers(listener):
     ]
 
 
+@pytest.mark.parametrize(
+    ("key", "readers"),
+    [
+        (keys.KEEPERS + SENSITIVE + bytes(2), [PETRA, DAN]),
+        (keys.KEEPERS + PETRA.id + bytes(2), [PETRA, DAN]),
+        (keys.ERASED_COMPARTMENT + SENSITIVE, [PETRA, DAN]),
+        (keys.ERASED_COMPARTMENT + GENERAL, [PETRA, PAUL, DAN, DORA]),
+    ],
+    ids=["authors", "holders of summaries", "sensitive tombstones", "general tombstones"],
+)
+async def test_a_compartments_id_does_not_lead_to_its_authors(listener, key, readers):
+    listener.world.ok(PETRA, kit.granting("south", SOUTH, compartments=[GENERAL]), care.appointing(PAUL))
+    callers = (None, PETRA, PAUL, DAN, DORA, WEST)
+    assert [
+        caller for caller in callers if await listener.allows(caller, "state.get", key=key.hex())
+    ] == readers
+
+
 async def test_a_denied_request_tells_no_counts(listener):
     listener.world.ask(WEST, compartments=[GENERAL])
     verdicts = listener.world.ask(DORA, compartments=[GENERAL, SENSITIVE]).verdicts
