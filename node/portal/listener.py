@@ -95,7 +95,9 @@ def portal_methods(clock: NodeClock, host: Host) -> dict[str, Method]:
     }
 
 
-def private_methods(listener_methods: Mapping[str, Method]) -> dict[str, Method]:
+def private_methods(
+    listener_methods: Mapping[str, Method], methods: Mapping[str, Method] = METHODS
+) -> dict[str, Method]:
     """Return the main RPC's methods under `rpc.require_token`. A caller without the token gets the listener's answers.
 
     Such a caller keeps the methods whose requests are signed, because the staff's pages need them.
@@ -116,7 +118,7 @@ def private_methods(listener_methods: Mapping[str, Method]) -> dict[str, Method]
 
         return replace(listener_method or method, handler=handler)
 
-    return {name: private(method) for name, method in METHODS.items()}
+    return {name: private(method) for name, method in methods.items()}
 
 
 async def _public_status(context: Context, params: Any) -> Any:

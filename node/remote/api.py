@@ -29,6 +29,7 @@ from consilium.contracts.people import credentials
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
+from consilium.node.portal.listener import private_methods
 from consilium.node.portal.remote_members import BlocksParams
 from consilium.node.remote.erasures import RemoteErasures
 from consilium.node.remote.ledger import RemoteLedger
@@ -230,25 +231,23 @@ class RemoteApi:
         """See `NodeApi.gateway_staff`."""
         return await self._threads.run(lambda: list_staff(self._database()))
 
-    def own_methods(self) -> dict[str, Method]:
-        """Return the methods of the member's own RPC."""
+    def own_methods(self, methods_for_browsers: Mapping[str, Method]) -> dict[str, Method]:
+        """Return the methods of the member's own RPC. Under `rpc.require_token`, the others apply without the token."""
 
         async def blocks(_: Context, params: BlocksParams) -> Any:
             return await self._ledger.ask_all(
                 remote_members.BLOCKS, _json(params), remote_members.BlocksValue
             )
 
-        return {
+        methods = {
             **{name: METHODS[name] for name in (*VERIFIED, *FOR_OTHER_MEMBERS)},
             **{name: self._passed_on(METHODS[name], is_signed=name == "receipt.get") for name in PASSED_ON},
-            remote_members.BLOCKS: Method(
-                remote_members.BLOCKS,
-                "Say how far patients have blocked an employee.",
-                BlocksParams,
-                blocks,
-                privileged=True,
-            ),
         }
+        if self._config.rpc.require_token:
+            methods = private_methods(methods_for_browsers, methods)
+        summary = "Say how far patients have blocked an employee."
+        blocks_method = Method(remote_members.BLOCKS, summary, BlocksParams, blocks, privileged=True)
+        return {**methods, blocks_method.name: blocks_method}
 
     def portal_methods(self, listener_methods: Mapping[str, Method]) -> dict[str, Method]:
         """Return the methods of the listener for browsers, given those of a validator's."""

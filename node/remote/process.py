@@ -136,17 +136,17 @@ class _Member:
         await asyncio.gather(*map(self._validators.check, self._validators.listeners))
         endpoint = partial(gateway_address.read, config.data_dir, config.gateway.url)
         pages = Pages(self._genesis, endpoint=endpoint, is_strict=config.node.strict).routes
+        methods = self._api.portal_methods(portal_methods(self._clock, Host(None, lambda: self._ledger)))
         rpc = RpcServer(
             api,
             config.rpc,
             await asyncio.to_thread(load_token, config.token_path),
             metrics=self._metrics,
             on_broken=_report_damage,
-            methods=self._api.own_methods(),
+            methods=self._api.own_methods(methods),
             streams=(*self._backup_routes(), *pages),
             requires_remote_token=config.node.strict,
         )
-        methods = self._api.portal_methods(portal_methods(self._clock, Host(None, lambda: self._ledger)))
         portal = portal_listener(api, config.rpc, methods, pages, self._metrics, _report_damage)
         for server in filter(None, (rpc, portal)):
             await server.start()

@@ -10,9 +10,13 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
+from consilium import sdk
+from consilium.applications.claims.tests.gateways import APP, ok
+from consilium.applications.claims.tests.x12_messages import Person
 from consilium.cli.context.nodes import target
 from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
+from consilium.client.wallet import Wallet
 from consilium.config.editor import set_values
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import CONFIG_FILE, node_config
@@ -42,7 +46,9 @@ def with_listeners(ports):
 class Insurer:
     """The insurer's folder, and the commands that its operator types."""
 
-    def __init__(self, cluster: LocalCluster, folder: Path, listener_ports, rpc_port: int) -> None:
+    def __init__(
+        self, cluster: LocalCluster, folder: Path, listener_ports, rpc_port: int, portal_port: int = 0
+    ) -> None:
         self.cluster, self.folder, self.node = cluster, folder, folder / "node"
         folder.mkdir()
         self.reader = PageReader(folder)
@@ -50,7 +56,7 @@ class Insurer:
         text = MEMBER_FILE.replace(BACKUPS, str(folder / "backups"))
         for example_url, port in zip(LISTENERS, listener_ports, strict=True):
             text = text.replace(example_url, f"http://127.0.0.1:{port}")
-        text += f"\n[node]\nstrict = true\nerasure_check_s = 1\n[rpc]\nport = {rpc_port}\n"
+        text += f"\n[node]\nstrict = true\nerasure_check_s = 1\n[rpc]\nport = {rpc_port}\nportal_port = {portal_port}\n"
         (folder / "member.toml").write_text(text + "[gateway]\ndeny_unassigned = true\nport = 0\n")
         shutil.copy(cluster.genesis_path, folder / "genesis.json")
 
@@ -82,3 +88,27 @@ class Insurer:
         """Wait until the insurer's reads include everything that the cluster has committed."""
         await self.cluster.wait_level()
         await wait_until_visible(self.session.rpc, height=await self.cluster.clients[0].certified_height())
+
+
+async def admit(desk, insurer):
+    await insurer.type(APPLY)
+    application = str(insurer.folder / "northstar.application")
+    proposal = await desk.run("governance", "propose", "--node", desk.node(0), "--admit", application)
+    for index in (1, 2):
+        await desk.run("governance", "vote", proposal["proposal"], "--node", desk.node(index))
+    await desk.cluster.wait_level()
+
+
+async def insure(cluster, payer, given):
+    """Enrol a patient at the clinic and cover her. Return her session and her card."""
+    wallet = Wallet.create(given, "patient")
+    await sdk.records.enrol(cluster.session(0), "patient", wallet)
+    await cluster.wait_level()
+    terms = {
+        "plan": "northstar-gold",
+        "resource": Person(given, given).coverage(),
+        "payor": "Northstar Health",
+    }
+    card = ok(await payer.post(f"{APP}/coverages", {"patient": wallet.identity.hex(), **terms})).json
+    await cluster.wait_level()
+    return cluster.session(0, wallet), card

@@ -10,8 +10,9 @@ from consilium import sdk
 from consilium.applications.claims.tests.draft_fixtures import finish_encounter
 from consilium.applications.claims.tests.gateways import APP, ok
 from consilium.applications.claims.tests.routes_fhir_fixtures import SUBMIT, claim, item
-from consilium.applications.claims.tests.x12_messages import DAY, PLAN, TODAY, Person
+from consilium.applications.claims.tests.x12_messages import DAY, PLAN, TODAY
 from consilium.client.operations.charts import openings, patient_data
+from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from consilium.database import open_database
 from consilium.ledger.errors import Refused
@@ -20,35 +21,12 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster import remote_insurer as page
 from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
 from tests.cluster.desk import Desk
+from tests.cluster.remote_insurer import admit, insure
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
 
 CLINIC, FIRST, ISSUER = 0, 1, 3
 PAYER_PERMISSIONS = ("claims.cover", "claims.adjudicate", "claims.pay", "claims.read")
-
-
-async def admit(desk, insurer):
-    await insurer.type(page.APPLY)
-    application = str(insurer.folder / "northstar.application")
-    proposal = await desk.run("governance", "propose", "--node", desk.node(0), "--admit", application)
-    for index in (1, 2):
-        await desk.run("governance", "vote", proposal["proposal"], "--node", desk.node(index))
-    await desk.cluster.wait_level()
-
-
-async def insure(cluster, payer, given):
-    """Enrol a patient at the clinic and cover her. Return her session and her card."""
-    wallet = Wallet.create(given, "patient")
-    await sdk.records.enrol(cluster.session(CLINIC), "patient", wallet)
-    await cluster.wait_level()
-    terms = {
-        "plan": "northstar-gold",
-        "resource": Person(given, given).coverage(),
-        "payor": "Northstar Health",
-    }
-    card = ok(await payer.post(f"{APP}/coverages", {"patient": wallet.identity.hex(), **terms})).json
-    await cluster.wait_level()
-    return cluster.session(CLINIC, wallet), card
 
 
 async def settle(insurer, payer, number):
@@ -133,6 +111,9 @@ async def follow_the_claims(desk, clinic_gateway, insurer):
         await check_the_patients_page(desk, gateway, ada, ada_card, number, payer_id)
         with pytest.raises(Refused, match=r"remote\.unsupported"):
             await sdk.access.request(insurer.session, "HPAYMT", compartments=[bytes(16)])
+        async with RpcClient(insurer.session.rpc.urls) as without_token:
+            with pytest.raises(Refused, match=r"portal\.unauthorised"):
+                await without_token.events(subject=payer_id)
         writer = await gateway.service(scope="system/*.cruds")
         assert (await writer.post("/fhir/Patient", {"resourceType": "Patient"})).status in (404, 405)
 

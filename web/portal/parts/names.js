@@ -66,8 +66,10 @@ export async function nameOf(session, id, waitMs = WAIT_MS) {
     const name = one.sponsor === session.identity ? await guestName(session, id) : "";
     return { name, voucher: "", at: "", short: digits, isGuest: true };
   }
+  const ownName = async (member) => (await import("./member-names.ts")).ownName(session, member, Math.max(waitMs, WAIT_MS));
+  if (one?.kind === "institution" && !all.has(id)) return { name: personName(session, id) || await ownName(id), voucher: "", at: "", short: digits };
   if (one?.kind !== "practitioner") return { name: personName(session, id), voucher: "", at: "", short: digits };
-  const employer = all.get(one.sponsor);
+  const employer = all.get(one.sponsor) ?? { name: await ownName(one.sponsor), voucher: "" };
   const [name, at] = [await staffName(session, one.sponsor, id, waitMs), employer?.name ?? ""];
   return { name, voucher: name ? at || short(one.sponsor) : employer?.voucher ?? "", at, short: digits };
 }

@@ -24,6 +24,7 @@ export default {
   "earning.go": "Eine Prämie dafür holen",
 
   "names.you": "Sie",
+  "names.unconfirmed": "{name} (Name nicht bestätigt)",
   "names.unknown": "Jemand ohne Namen ({id})",
   "names.at": "Jemand bei {institution} ({id})",
   "names.staff": "{name}, {institution}",

@@ -24,6 +24,7 @@ export default {
   "earning.go": "Get a reward for it",
 
   "names.you": "You",
+  "names.unconfirmed": "{name} (unconfirmed name)",
   "names.unknown": "Someone unnamed ({id})",
   "names.at": "Someone at {institution} ({id})",
   "names.staff": "{name}, {institution}",
