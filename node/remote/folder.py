@@ -48,7 +48,7 @@ def open_stores(config: Config, stack: ExitStack) -> disk.Stores:
         if is_set:
             raise Refused("config.invalid_value", f"remove {setting}, which needs a copy of the ledger")
     stores = _open(config, stack)
-    if tip_of(stores.chain).height or _has_other_chains(config):
+    if tip_of(stores.chain).height > 0 or _has_other_chains(config):
         raise Refused(
             "config.invalid_value",
             f"{config.data_dir} holds a node's data, which erasures would no longer reach: "

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
 from typing import Any, Final, cast
 
@@ -53,8 +53,8 @@ from consilium.node.services.submitter import Submitter
 from consilium.node.stores.disk import Stores, read_genesis
 from consilium.runtime.clock import NodeClock, wall_ms
 from consilium.runtime.files import load_token
-from consilium.runtime.jobs import BackgroundJob, JobRunner, Service
-from consilium.runtime.periodic import periodically
+from consilium.runtime.jobs import BackgroundJob, JobRunner, Periodic
+from consilium.runtime.periodic import Pause
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import ComponentExecutor
 
@@ -171,12 +171,9 @@ class _Member:
         chain = SimpleNamespace(state=ledger, tip=_NewestTip(validators))
         return [
             *validators.jobs(),
-            *(
-                Service(f"calls at {listener.url}", partial(self._answer_calls, listener))
-                for listener in validators.listeners
-            ),
+            *map(self._calls_job, validators.listeners),
             self._erasures.job(self._config.node.erasure_check_s),
-            Service("disclosure log", self._commit_log),
+            self._log_job(),
             KeyActivation(self._wallet, cast("Any", chain)).job(),
             RowExpiry(self._database, self._clock).job(),
             self._backups.journal_job(),
@@ -200,53 +197,52 @@ class _Member:
     def _tip_ms(self) -> int:
         return self._validators.tip.time_ms
 
-    async def _commit_log(self) -> None:
-        """Commit the log of disclosures to the ledger, as a node does."""
-        reads = (await asyncio.to_thread(self._api.services)).reads
-        committer = ReadingsCommitter(
-            read_service=reads,
-            tip_ms=self._tip_ms,
-            state=lambda: self._ledger,
-            submitter=self._submitter,
-            clock_ms=self._clock,
-        )
-        await asyncio.to_thread(reads.log.check, reads.is_batch_end)
-        await periodically(CHECK_INTERVAL_S, committer.check)
+    def _log_job(self) -> Periodic:
+        """Declare the job that commits the log of disclosures to the ledger, as a node does."""
 
-    async def _answer_calls(self, listener: Listener) -> None:
-        """Fetch the encrypted calls that wait at one validator, and answer them there."""
-        validators, slots = self._validators, asyncio.Semaphore(RUNNING_MAX)
+        @cache
+        def open_committer() -> ReadingsCommitter:
+            reads = self._api.services().reads
+            reads.log.check(reads.is_batch_end)
+            return ReadingsCommitter(
+                read_service=reads,
+                tip_ms=self._tip_ms,
+                state=lambda: self._ledger,
+                submitter=self._submitter,
+                clock_ms=self._clock,
+            )
+
+        async def commit() -> None:
+            await (await asyncio.to_thread(open_committer)).check()
+
+        return Periodic("disclosure log", CHECK_INTERVAL_S, commit)
+
+    def _calls_job(self, listener: Listener) -> Periodic:
+        """Declare the job that fetches the encrypted calls that wait at one validator, and answers them there."""
+        validators = self._validators
+        answer_tasks: set[asyncio.Task[None]] = set()
 
         async def answer(call: remote_members.FetchedCall) -> None:
             response = None
-            try:
-                with suppress(Refused):  # The caller learns that the member did not answer.
-                    response = await self._calls.answer(call.sealed)
-                with suppress(Refused):
-                    params = validators.signed({"id": call.id.hex(), "sealed": response})
-                    await validators.call(listener, remote_members.ANSWER, params, dict[str, Any])
-            finally:
-                slots.release()
+            with suppress(Refused):  # The caller learns that the member did not answer.
+                response = await self._calls.answer(call.sealed)
+            with suppress(Refused):
+                params = validators.signed({"id": call.id.hex(), "sealed": response})
+                await validators.call(listener, remote_members.ANSWER, params, dict[str, Any])
 
-        async with asyncio.TaskGroup() as group:
-            failure_count = 0
-            while True:
-                try:
-                    fetched = await validators.call(
-                        listener,
-                        remote_members.CALLS,
-                        validators.signed({}),
-                        remote_members.CallsValue,
-                        FETCH_S + CALL_TIMEOUT_S,
-                    )
-                except Refused:  # The status reports a lost listener.
-                    failure_count += 1
-                    await asyncio.sleep(FETCH_BACKOFF.delay_s(failure_count))
-                    continue
-                failure_count = 0
-                for call in fetched.calls:
-                    await slots.acquire()
-                    group.create_task(answer(call))
+        async def fetch() -> Pause:
+            timeout_s = FETCH_S + CALL_TIMEOUT_S
+            fetched = await validators.call(
+                listener, remote_members.CALLS, validators.signed({}), remote_members.CallsValue, timeout_s
+            )
+            for call in fetched.calls[: RUNNING_MAX - len(answer_tasks)]:
+                answer_tasks.add(task := asyncio.create_task(answer(call)))
+                task.add_done_callback(answer_tasks.discard)
+            return Pause(0)
+
+        return Periodic(
+            f"calls at {listener.url}", FETCH_BACKOFF.first_s, fetch, wait_first=False, backoff=FETCH_BACKOFF
+        )
 
 
 class _NewestTip:

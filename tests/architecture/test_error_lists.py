@@ -23,11 +23,13 @@ OTHER_QUESTIONS = {
         "client/custody/routing.py",
         "client/recipients.py",
         "client/rpc/client.py",
+        "node/remote/validators.py",
         "node/services/private_data/forwarding.py",
     ),
     "The list holds the answers with which a node says that it has no block with a transaction.": (
         "client/operations/charts/files.py",
         "client/session.py",
+        "node/remote/ledger.py",
     ),
     "The list recognises one cause, in order to report it or to use a fallback.": (
         "appkit/cli/stores.py",

@@ -1,4 +1,4 @@
-"""A clinic with an observer answers patients, a payer gives up its validator, and a remote member distrusts a listener."""
+"""A clinic with an observer answers patients, a payer gives up its validator, and a listener lies."""
 
 import asyncio
 import base64

@@ -51,7 +51,9 @@ async def test_a_remote_insurers_reviewer_pays_a_claim_and_appears_in_the_patien
                 await patient.go(cluster, 3)
                 await patient.open_file(ada.wallet)
                 await patient.turn_to("access")
-                await expect(patient.page.locator("main")).to_contain_text(re.compile("Rita.*Northstar Health"))
+                await expect(patient.page.locator("main")).to_contain_text(
+                    re.compile("Rita.*Northstar Health")
+                )
                 await patient.page.goto("about:blank")
 
 

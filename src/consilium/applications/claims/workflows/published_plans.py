@@ -72,23 +72,20 @@ class PlanSnapshot(Plans):
         return self._versions_by_digest[digest]
 
 
-async def published_plan_files(
-    rpc: RpcClient, publisher: bytes
-) -> AsyncIterator[tuple[documents.Published, bytes]]:
+async def published_plan_files(rpc: RpcClient, publisher: bytes) -> AsyncIterator[tuple[Document, bytes]]:
     """Yield the latest version of each plan that a payer has published and not withdrawn."""
     for published in await documents.find(rpc, publisher):
         about = published.about
         if about.media_type == "application/json" and about.withdrawn_ms is None:
             _, raw = await documents.fetch(rpc, published.digest)
             if b'"pays_percent"' in raw:
-                yield published, raw
+                yield about, raw
 
 
 async def doubtful_plans(rpc: RpcClient, publisher: bytes) -> list[str]:
     """Return a message for each doubtful value in the latest version of each plan that a payer has published."""
     messages = []
-    async for published, raw in published_plan_files(rpc, publisher):
-        about = published.about
+    async for about, raw in published_plan_files(rpc, publisher):
         try:
             plan_file = PlanFile(raw)
             doubts = plan_review.doubtful_values(plan_file) + plan_review.corrected_values(plan_file)
