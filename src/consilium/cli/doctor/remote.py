@@ -12,7 +12,7 @@ from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.own_files import configuration, secrets
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.sections.node import LISTENERS_MIN
-from consilium.database.layout import was_created
+from consilium.database.layout import ID_FILE
 from consilium.ledger.errors import Refused
 
 PAYER_ROLE = "claims.claims-reviewer"
@@ -48,13 +48,14 @@ def is_payer_with_ledger(node: ExaminedNode) -> bool:
 
 
 async def _is_payer(node: ExaminedNode) -> bool:
+    """Ask the applications. A member without a database has covered nobody, and has no staff."""
     from consilium.database import open_database
 
+    if not (node.config.folder / ID_FILE).exists():
+        return False
     wallet = open_wallet(node.config)
     async with AsyncExitStack() as stack:
-        database = (
-            stack.enter_context(open_database(node.config, wallet)) if was_created(node.config) else None
-        )
+        database = stack.enter_context(open_database(node.config, wallet))
         rpc = None if node.status is None else await stack.enter_async_context(node.client())
         return any(
             [await is_payer(database, rpc, wallet.identity) for is_payer in hooks.IS_PAYER.providers()]

@@ -42,7 +42,8 @@ def test_doctor_reports_both_a_pending_key_share_repair_and_an_unreachable_peer(
     ]
     monkeypatch.setattr(examination, "CHECKS", [Check(peer_is_away, ()), *stand_ins])
     warning = "9 key shares are missing: too few custodians are connected"
-    node: Any = SimpleNamespace(folder=Path(), status={"repair": {"warning": warning}})
+    config = SimpleNamespace(node=SimpleNamespace(is_remote=False))
+    node: Any = SimpleNamespace(folder=Path(), config=config, status={"repair": {"warning": warning}})
     found = [(one.code, one.detail) for one in examination.examine(node)]
     assert found == [("peer.away", "south"), ("custody.repair_pending", warning)]
 

@@ -81,6 +81,9 @@ def test_a_gateway_has_every_node_setting_that_does_not_describe_the_nodes_own_p
         "key_file": "validator.key",
         "genesis_file": "network.json",
         "checking_processes": 3,
+        "listeners": ["https://a.example", "https://b.example"],
+        "listeners_ca_file": "listeners.pem",
+        "erasure_check_s": 60,
     }
     node_settings = shared_settings | own_settings
     assert node_settings.keys() == msgspec.structs.asdict(NodeSection()).keys(), "Classify the new key."
