@@ -10,7 +10,6 @@ from typing import Final
 
 import msgspec
 
-from consilium.client.custody.institutions import has_left
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
 from consilium.contracts.custody import resharing
@@ -81,9 +80,7 @@ def obstacles(config: Config, member: bytes) -> list[str]:
         is_validator = any(validator.institution == member for validator in validator_set.validators)
         conditions = {
             "it is a validator": is_validator,
-            "it still has the role custodian, so patients would not ask it about their data": has_left(
-                chain.state, member
-            ),
+            "it still has the role custodian": identity.has_role(chain.state, member, identity.CUSTODIAN),
         }
         return sorted({*(text for text, applies in conditions.items() if applies), *_duties(chain, member)})
 

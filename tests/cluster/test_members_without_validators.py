@@ -17,6 +17,7 @@ from consilium.client.rpc.deposit_calls import Deposit
 from consilium.client.rpc.disclosure_log import Disclosure
 from consilium.client.rpc.transport import open_session
 from consilium.client.wallet import Wallet
+from consilium.contracts.people.departures import DEPARTURES
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.ledger.errors import Refused
@@ -88,7 +89,9 @@ async def test_a_clinic_with_an_observer_lists_its_disclosures_and_erases_contac
 
         # A member that has left is not missing.
         await decide(desk, "--remove-validator", (await cluster.clients[3].status())["node_id"])
-        await LOCAL_POLL.poll(cluster.clients[0].status, lambda status: len(status["validators"]) == 3)
+        departed_id = cluster.session(3).identity
+        departure = await LOCAL_POLL.poll(lambda: ada.state(DEPARTURES, departed_id))
+        assert departure.is_removed
         await cluster.kill(3)
         assert list((await patient_data.disclosures_of(ada)).errors) == [clinic.identity]
 

@@ -61,12 +61,12 @@ async def all_members(rpc: RpcClient) -> dict[bytes, RpcClient]:
     state = dict(zip(keys, await rpc.states(keys), strict=True))
     for institution in others:
         identity = identities.IDENTITIES.get(state, institution)
-        if identity is not None and identity.status == "active" and not has_left(state, institution):
+        if identity is not None and identity.status == "active" and not _has_left(state, institution):
             clients[institution] = ProxyClient(rpc, institution, identity.encryption_key)
     return clients
 
 
-def has_left(state: StateReader, institution: bytes) -> bool:
+def _has_left(state: StateReader, institution: bytes) -> bool:
     """Return whether patients should no longer ask an institution that runs no validator about their data."""
     return departure(state, institution).is_removed and identities.has_role(
         state, institution, identities.CUSTODIAN
