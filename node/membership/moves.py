@@ -151,8 +151,9 @@ class MoveExchange:
     async def exchange(self) -> None:
         """Apply the received statements, and pass them on. Raises Refused `config.*` or `cli.unwritable`."""
         try:
-            saved: _Saved = self._saved or await asyncio.to_thread(self._with_own_move)
-            self._saved = saved
+            if self._saved is None:
+                self._saved = await asyncio.to_thread(self._with_own_move)
+            saved = self._saved
             for peer, message in list(self._received.items()):
                 saved = self._saved = await self._follow(saved, message)
                 if self._received[peer] is message:
