@@ -12,9 +12,10 @@ LINES = (
 )
 SHORTENED_TEXT = "\n".join(line for line in LINES if line != SENSITIVE_LINE)
 DOCTOR_NUMBER = "1234567893"
+DOCTOR = f"{DOCTOR_NUMBER}^Moss^Peter^^^Dr"
 
 
-async def send_letter(cluster, port, number, lines=LINES, event="T02", status="AV"):
+async def send_letter(cluster, port, number, lines=LINES, event="T02", status="AV", addressee=DOCTOR):
     """Send a discharge summary whose TXA-23 names Dr Moss by his national number."""
     header = {
         1: "1",
@@ -25,6 +26,6 @@ async def send_letter(cluster, port, number, lines=LINES, event="T02", status="A
         17: "AU",
         19: status,
     }
-    txa = segment("TXA", header | {23: f"{DOCTOR_NUMBER}^Moss^Peter^^^Dr"})
+    txa = segment("TXA", header | {23: addressee})
     contents = (f"OBX|{index}|TX|||{line}||||||F" for index, line in enumerate(lines, 1))
     await send(cluster, port, f"MDM^{event}^MDM_T02", "PV1|1|I", txa, *contents)

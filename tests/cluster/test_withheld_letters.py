@@ -223,6 +223,9 @@ async def test_a_shortened_copy_reaches_the_addressee_and_follows_its_original(r
                     await lee.post(f"{path}/copy", {"record": review["record"], "text": text}),
                 )
 
+            async def changes():
+                return sorted(item["parts"][0]["change"] for item in await items_of(moss, "letter"))
+
             await send_letter(cluster, port, "D1")
             _, review, reply = await send_copy(WHOLE_TEXT)
             assert review["text"] == WHOLE_TEXT
@@ -237,10 +240,18 @@ async def test_a_shortened_copy_reaches_the_addressee_and_follows_its_original(r
             await expect_state(lee, path, "copied")
             await expect_items(lee, "withheld-letter", 0)
 
+            # The author replaces her copy, and then returns to its first text.
+            for copy_text in (LINES[1], SHORTENED_TEXT):
+                reply = await lee.post(f"{path}/copy", {"record": review["record"], "text": copy_text})
+                assert reply.status == 201, reply.text
+                await expect_letters(moss, patient, copy_text)
+            await eventually(changes, ["", "withdrawn", "withdrawn"])
+
             # A correction supersedes the copy, and the author is asked again.
             new_line = "Furosemide 20 mg in the morning"
             await send_letter(cluster, port, "D1", (*LINES, new_line), "T08")
             await expect_letters(moss, patient)
+            await eventually(changes, ["withdrawn"] * 3)
             _, review, reply = await send_copy(f"{SHORTENED_TEXT}\n{new_line}")
             await expect_letters(moss, patient, new_line)
 
@@ -249,6 +260,7 @@ async def test_a_shortened_copy_reaches_the_addressee_and_follows_its_original(r
             assert copy_id in plan.withheld
             await sdk.withholding.apply(ada, plan)
             await expect_letters(moss, patient)
+            await expect_state(lee, path, "blocked")
             # Custodians also refuse a copy that no denial names, because it is made later.
             late = await lee.post(f"{path}/copy", {"record": review["record"], "text": LINES[0]})
             await sides.sending.anchored(sides.sender, f"DocumentReference/{late.json['id']}")
@@ -261,8 +273,10 @@ async def test_a_shortened_copy_reaches_the_addressee_and_follows_its_original(r
             await send_letter(cluster, port, "D2", OTHER_LINES)
             _, _, reply = await send_copy(LINES[1])
             await expect_letters(moss, patient, LINES[1])
+            await eventually(changes, [""])
             await send_letter(cluster, port, "D2", (), "T11", "CA")
             await expect_letters(moss, patient)
+            await eventually(changes, ["withdrawn"])
 
             async def erased_ids():
                 lines = await records_of(cluster.clients[HOSPITAL], ada.identity)
@@ -340,6 +354,13 @@ async def test_a_release_covers_a_letters_file_and_says_nothing_about_the_next_r
             assert len(await search(moss, "DocumentReference", patient)) == 2
             assert (await moss.get(f"/fhir/{scan_path}", headers={"Accept": "*/*"})).body == scan
 
+            # Withholding a letter overrides its release, and its sender no longer sees it as released.
+            await sdk.withholding.apply(
+                ada, await sdk.withholding.plan_records(ada, [bytes.fromhex(scan_id)])
+            )
+            await expect_items(moss, "letter", 1)
+            await expect_state(lee, item["link"].replace("#", "/staff"), "blocked")
+
             async def refer(title, lines):
                 letter_id = await create(
                     sides.sending,
@@ -381,3 +402,85 @@ async def test_a_release_covers_a_letters_file_and_says_nothing_about_the_next_r
                 referrals, {"Kidney clinic": (["released"], False), "Eye clinic": (["withheld"], True)}
             )
             await expect_letters(sides.colleague, patient, OTHER_LINES[-1])
+
+
+async def test_the_author_learns_of_an_unknown_addressee_and_of_a_withheld_reply(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
+        ada = await claimed_session(cluster, port)
+        patient, subject = ada.identity.hex(), {"reference": f"Patient/{ada.identity.hex()}"}
+        async with two_gateways(cluster, port, ada.identity) as sides:
+            lee, moss = sides.lee, sides.moss
+
+            def document(letter_text):
+                content = [{"attachment": encoded(letter_text)}]
+                return {"resourceType": "DocumentReference", "status": "current", "subject": subject} | {
+                    "content": content
+                }
+
+            # Only the sensitive letter opens an item, and nobody can release it to an unknown doctor.
+            stranger = {"identifier": {"value": "555"}, "display": "Dr Vale"}
+            addressed = {"extension": [{"url": ADDRESSEE, "valueReference": stranger}]}
+            await create(sides.sending, sides.sender, document(LINES[0]) | addressed)
+            letter_id = await create(sides.sending, sides.sender, document(WHOLE_TEXT) | addressed)
+            (item,) = await expect_items(lee, "withheld-letter", 1)
+            path = item["link"].replace("#", "/staff")
+            review = (await lee.get(path)).json
+            assert (review["record"], review["addressee_name"]) == (letter_id, "Dr Vale")
+            assert (review["state"], review["passages"][0]["text"]) == ("unknown-addressee", SENSITIVE_LINE)
+            assert (await lee.get(f"/staff/sharing/{patient}/letters")).json["letters"] == []
+            reply = await lee.post(f"{path}/copy", {"record": letter_id, "text": SHORTENED_TEXT})
+            assert reply.status == 201, reply.text
+            await expect_letters(moss, patient, LINES[0], SHORTENED_TEXT)
+            await expect_items(lee, "withheld-letter", 0)
+
+            # The correction of a letter's separate file supersedes the copy, and the author is asked again.
+            file = {"resourceType": "Binary", "securityContext": subject} | encoded(WHOLE_TEXT)
+            file_id = await create(sides.sending, sides.sender, file)
+            content = [{"attachment": {"contentType": "text/plain", "url": f"Binary/{file_id}"}}]
+            letter_id = await create(
+                sides.sending, sides.sender, document("") | addressed | {"content": content}
+            )
+            (item,) = await expect_items(lee, "withheld-letter", 1)
+            path = item["link"].replace("#", "/staff")
+            assert (await lee.post(f"{path}/copy", {"record": letter_id, "text": LINES[2]})).status == 201
+            await expect_letters(moss, patient, LINES[0], SHORTENED_TEXT, LINES[2])
+            await expect_items(lee, "withheld-letter", 0)
+            corrected_file = (
+                file | {"id": file_id} | encoded(WHOLE_TEXT.replace("Ramipril 5", "Ramipril 2.5"))
+            )
+            reply = await sides.sender.put(f"/fhir/Binary/{file_id}", corrected_file)
+            assert reply.status == 200, reply.text
+            await expect_letters(moss, patient, LINES[0], SHORTENED_TEXT)
+            await expect_items(lee, "withheld-letter", 1)
+            assert "Ramipril 2.5" in (await lee.get(path)).json["text"]
+
+            # Dr Moss replies to the hospital's referral, and Ada releases that reply to the hospital.
+            practice = cluster.session(PRACTICE).identity
+            request = {"resourceType": "ServiceRequest", "status": "active", "intent": "order"} | {
+                "subject": subject,
+                "category": [{"coding": [{"system": "http://snomed.info/sct", "code": "3457005"}]}],
+                "code": {"text": "Kidney clinic"},
+                "performer": [{"reference": f"Organization/{practice.hex()}"}],
+            }
+            request_id = await create(sides.sending, sides.sender, request)
+            await expect_items(moss, "referral", 1)
+            context = {"context": {"related": [{"reference": f"ServiceRequest/{request_id}"}]}}
+            reply = await moss.post("/fhir/DocumentReference", document("\n".join(OTHER_LINES)) | context)
+            assert reply.status == 201, reply.text
+            (item,) = await expect_items(moss, "withheld-letter", 1)
+            path = item["link"].replace("#", "/staff")
+            review = (await moss.get(path)).json
+            assert [passage["text"] for passage in review["passages"]] == [OTHER_LINES[-1]]
+            await release_as_patient(ada, practice, review["record"])
+            await expect_state(moss, path, "released")
+
+            async def referral_states():
+                views = (await lee.get("/staff/referrals?role=sender&state=closed")).json["referrals"]
+                return [view["state"] for view in views]
+
+            await eventually(referral_states, ["replied"])
+            (arrival,) = await expect_items(lee, "letter", 1)
+            assert arrival["parts"][0]["record"] == review["record"]
+            reply = await lee.get(f"/fhir/DocumentReference/{review['record']}")
+            assert reply.json["content"][0]["attachment"] == encoded("\n".join(OTHER_LINES))

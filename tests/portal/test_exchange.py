@@ -140,6 +140,7 @@ async def agree_at_the_desk(visitor: Visitor) -> None:
     form = await printed_text(visitor, "Print the form", "exchange-form")
     assert "Harbour may read my records about HIV at North for treatment, for 90 days." in form
     assert "Other providers" not in form
+    assert "One sensitive passage withholds a whole letter" in form
     await page.get_by_role("button", name="Record the decision").click()
     await page.get_by_role("link", name="Sensitive records need a form").wait_for()
     await page.get_by_label("Signed on paper").check()
@@ -254,6 +255,7 @@ async def test_reception_a_doctor_a_reviewer_and_a_patient_use_the_exchange(
     phone = await visitor.somebody_else()
     await phone.log_in(cluster, ilse.wallet, "sharing")
     await phone.page.get_by_text("providers share your records only after you agree").wait_for()
+    await phone.page.get_by_text("One sensitive passage withholds a whole letter").wait_for()
     await report_an_allergy_that_nobody_may_read(phone)
     reminded_from_ms = ilse.clock_ms + 10_000
     await sdk.consent.grant(

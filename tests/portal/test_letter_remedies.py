@@ -108,6 +108,22 @@ async def test_the_author_sends_a_copy_and_the_patient_releases_and_revokes_the_
             await patient.turn_to("home")
             await patient.page.get_by_text("A doctor cannot read a letter about you").wait_for()
 
+            # Her consent form says what withholds a letter.
+            await patient.turn_to("sharing")
+            await patient.page.get_by_role("button", name="Give someone access").click()
+            consent_form = patient.page.get_by_role("dialog")
+            await consent_form.get_by_text("One sensitive passage withholds the whole letter").wait_for()
+
+            # The page of a letter whose addressee is unknown offers only the copy.
+            await send_letter(cluster, port, "D2", addressee="555^Vale")
+            await wait_for_text(lee, "/staff/inbox", "Discharge summary")
+            items = (await lee.get("/staff/inbox")).json["items"]
+            (link,) = [item["link"] for item in items if item["parts"][0]["title"] == "Discharge summary"]
+            await visitor.turn_to(link.removeprefix("#/"))
+            await page.get_by_text("Vale was not found in the network").wait_for()
+            await page.get_by_role("button", name="Send the copy").wait_for()
+            assert await page.get_by_text("The patient decides in the portal").count() == 0
+
 
 async def test_reception_records_a_release_for_a_patient_without_any_other_consent(reserved_port, visitor):
     port, page = reserved_port(), visitor.page

@@ -29,6 +29,7 @@ from consilium.client.wallet import pseudonyms
 from consilium.contracts.api import representation
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.records.records import RECORDS
+from consilium.formats.fhir.letters import ADDRESSEE
 from consilium.gateway.oversight.routes import with_built_in
 from consilium.gateway.smart.scopes import PERMISSION
 from consilium.ledger.errors import Refused
@@ -53,6 +54,7 @@ IDS: Final = {
     "draft": "doctor /apps/claims/drafts drafts 0 id",
     "member": "doctor /apps/claims/desk/members rows 0 id",
     "item": "doctor /staff/inbox?limit=100 items application= id",
+    "letter": "doctor /staff/sharing/{patient}/letters letters 0 id",
     "referral": "doctor /staff/referrals?role=sender referrals 0 id",
     "thread": "doctor /apps/messages/threads rows 0 thread id",
     "inquiry": "doctor /apps/questions/inquiries 0 id",
@@ -107,7 +109,7 @@ GETS: Final = {
         /apps/directory/bulk/Organization.ndjson
         /staff/merges/{patient}/{other} /staff/inbox?limit=1 /staff/inbox/{item} /staff/following/{patient}
         /staff/matches /staff/sharing/{patient} /staff/sharing/{patient}/letters /staff/copies/{patient}
-        /staff/referrals /staff/referrals/{referral} /fhir/ServiceRequest/$referrals
+        /staff/letters/{letter} /staff/referrals /staff/referrals/{referral} /fhir/ServiceRequest/$referrals
         /cds-services/care-plans/Patient/{patient} /staff/charts/{patient} /staff/unfinished/{patient}
         /fhir/Patient/{patient}/$everything /fhir/Patient/{patient}/$summary /fhir/Patient/{patient}/Condition
         /fhir/Patient/$ihe-pix?sourceIdentifier={system}|{number} /fhir/Patient?identifier={system}|{number}
@@ -233,6 +235,19 @@ WRITES: Final = (
             "performer": [{"reference": "Organization/{hospital}"}],
         },
     ),
+    (
+        "doctor",
+        "/fhir/DocumentReference",
+        {
+            "resourceType": "DocumentReference",
+            "extension": [{"url": ADDRESSEE, "valueReference": {"reference": "Organization/{insurer}"}}],
+            "status": "current",
+            "subject": {"reference": "Patient/{patient}"},
+            "content": [
+                {"attachment": {"contentType": "text/plain", "data": b64encode(b"Sertraline 50 mg").decode()}}
+            ],
+        },
+    ),
     ("doctor", "/staff/unfinished/{patient}", {"text": "She has a cough.", "after": 0}),
     ("supplier", "/apps/supply/epcis/queries", {"name": "receipts", "query": {"EQ_bizStep": ["receiving"]}}),
     (
@@ -300,6 +315,7 @@ class Samples:
         self._ids = {
             "patient": patient.account.hex(),
             "hospital": demo.session(DemoSite.HOSPITAL).identity.hex(),
+            "insurer": demo.session(DemoSite.INSURER).identity.hex(),
             "other": demo.patients[1].account.hex(),
             "system": patient.identifier["system"],
             "number": patient.identifier["value"],

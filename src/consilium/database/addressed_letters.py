@@ -16,9 +16,13 @@ from msgspec.structs import replace
 from consilium.database.connection import DatabaseTransaction
 from consilium.database.schema import StoreSchema, Unowned, patient_column
 
-State = Literal["new", "readable", "unshared", "withheld", "blocked", "released", "copied", "ended"]
-"""`unshared` is a general letter that lacks only the ordinary consent. No release would open a `blocked` letter."""
+State = Literal[
+    "new", "readable", "unshared", "withheld", "blocked", "released", "copied", "unknown-addressee", "ended"
+]
+"""`unshared` is a general letter that the patient does not share. No release would open a `blocked` letter."""
 
+UNKNOWN_ADDRESSEE: Final = b""
+"""Stands for all of a letter's addressees whom the gateway cannot find on the ledger."""
 ID_BYTES: Final = 16
 EARLIER_RELEASES_MAX: Final = 16
 
@@ -77,6 +81,7 @@ class AddressedLetter(msgspec.Struct, frozen=True):
         reads_general: Whether the addressee may read general records, and so could read a copy.
         reported: Identifies the version about which the sender and the patient have been told.
         is_declined: Whether a release of this version has ended, so that the patient is not asked again.
+        is_uncertain: Whether the patient has a denial whose conditions the institution cannot read.
         notified: The record about which the addressee was last told.
         wakeups: Counts the events that require a new look, so that one during a look is not missed.
     """
@@ -102,6 +107,7 @@ class AddressedLetter(msgspec.Struct, frozen=True):
     is_declined: bool = False
     notified: bytes = b""
     wakeups: int = 0
+    is_uncertain: bool = False
 
     @property
     def consent_ids(self) -> tuple[bytes, ...]:
@@ -184,6 +190,7 @@ def describe(transaction: DatabaseTransaction, letter: AddressedLetter) -> dict[
         "sent_ms": letter.sent_ms,
         "state": letter.state,
         "is_declined": letter.is_declined,
+        "is_uncertain": letter.is_uncertain,
     }
 
 

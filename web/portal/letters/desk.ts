@@ -15,8 +15,10 @@ type DeskLetter = Letter & Record<"is_released" | "can_release" | "can_revoke", 
 type Listing = { letters: DeskLetter[]; is_managed: boolean };
 
 /** Names an addressee as the letter does, together with the institution at which the ledger has him. */
-export const addresseeText = ({ session }: Shift, { addressee_name: name, addressee, member }: Letter): string =>
-  (name && addressee !== member ? `${name}, ${sourceName(session, member)}` : sourceName(session, addressee));
+export const addresseeText = ({ session }: Shift, { addressee_name: name, addressee, member }: Letter): string => {
+  if (!addressee) return name || t("letters.addressee");
+  return name && addressee !== member ? `${name}, ${sourceName(session, member)}` : sourceName(session, addressee);
+};
 
 class LetterDesk extends Part {
   static override properties = { account: {}, listing: { state: true }, error: { state: true } };

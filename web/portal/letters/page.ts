@@ -31,7 +31,7 @@ class WithheldLetterPage extends WorkPage {
 
   override async load(): Promise<void> {
     this.#letter = await this.api.get<Review>(this.#path);
-    await loadNames(this.session, [this.#letter.addressee, this.#letter.member]);
+    await loadNames(this.session, [this.#letter.addressee, this.#letter.member].filter(Boolean));
   }
 
   async #awaitChange(notice = ""): Promise<void> {
@@ -54,7 +54,7 @@ class WithheldLetterPage extends WorkPage {
 
   #copyForm(letter: Review, addressee: string): unknown {
     return html`<section class="card letter-copy"><h3>${t("letters.copy")}</h3><p>${t("letters.copy.means")}</p>
-      ${letter.reads_general ? nothing : html`<p class="chart-notice">${t("letters.copy.unshared", { addressee })}</p>`}
+      ${letter.reads_general || !letter.addressee ? nothing : html`<p class="chart-notice">${t("letters.copy.unshared", { addressee })}</p>`}
       ${letter.has_copy ? html`<p>${t("letters.copy.replaces")}</p>` : nothing}
       ${form({
         button: t("letters.copy.send"),
@@ -72,10 +72,12 @@ class WithheldLetterPage extends WorkPage {
   override view(): unknown {
     const letter = this.#letter;
     const addressee = addresseeText(this.shift, letter);
-    const isWithheld = ["withheld", "blocked", "copied"].includes(letter.state);
+    const isWithheld = ["withheld", "blocked", "copied", "unknown-addressee"].includes(letter.state);
+    const isInDoubt = letter.is_uncertain && ["readable", "released", "copied"].includes(letter.state);
     return html`<h2 dir="auto">${letter.title || t("letters.untitled")}</h2>
       <p><a href="#/chart/${letter.patient}"><bdi>${letter.patient_name || t("letters.chart")}</bdi></a></p>
       <p class="chart-notice" role="status">${t(`letters.state.${letter.state}`, { addressee })}</p>
+      ${isInDoubt ? html`<p class="chart-notice">${t("letters.uncertain", { addressee })}</p>` : nothing}
       ${isWithheld ? this.#passages(letter) : nothing}
       <cs-letter-desk .shift=${this.shift} .letterId=${letter.id} .patientText=${letter.patient_name} .changed=${() => this.#awaitChange()} .account=${letter.patient}></cs-letter-desk>
       ${isWithheld ? this.#copyForm(letter, addressee) : nothing}`;

@@ -20,8 +20,10 @@ export interface Letter {
   addressee_name: string;
   member: string;
   sent_ms: number;
-  state: "readable" | "unshared" | "withheld" | "blocked" | "released" | "copied" | "ended";
+  state: "readable" | "unshared" | "withheld" | "blocked" | "released" | "copied" | "unknown-addressee" | "ended";
   is_declined: boolean;
+  /** Whether the patient has a denial that the sender cannot read, and that may cover the letter. */
+  is_uncertain: boolean;
 }
 
 export interface PatientLetter extends Letter, Record<"releases" | "compartments" | "names" | "consent_ids", string[]> {

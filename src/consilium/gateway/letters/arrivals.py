@@ -1,9 +1,11 @@
-"""Put a letter into its addressee's inbox when another member says that the addressee can now read it."""
+"""Put a letter into its addressee's inbox when another member says that he can read it, or has withdrawn it."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import RecordLine
@@ -19,6 +21,8 @@ from consilium.runtime.jobs import Periodic
 
 NOTICE_KIND: Final = "letter"
 """The notice's subject is the addressee, and its records are the letters."""
+WITHDRAWAL_KIND: Final = "letter-withdrawn"
+"""Its records are the letters and copies that no longer hold."""
 POLL_INTERVAL_S: Final = 1.0
 
 
@@ -32,15 +36,22 @@ class Arrivals:
             name="letters.notices",
             database=services.database,
             clock_ms=lambda: services.session.clock_ms,
-            select=lambda transaction, limit: member_notices.received(transaction, (NOTICE_KIND,), limit),
+            select=lambda transaction, limit: member_notices.received(
+                transaction, (NOTICE_KIND, WITHDRAWAL_KIND), limit
+            ),
             handle=self._take,
-            identify=lambda notice: ItemId(notice.member + notice.patient + notice.subject, notice.patient),
+            identify=lambda notice: ItemId(
+                notice.kind.encode() + notice.member + notice.patient + notice.subject, notice.patient
+            ),
         )
         self.job = Periodic(notices.name, POLL_INTERVAL_S, notices.run, wait_first=False)
 
     async def _take(self, notice: Notice) -> None:
         """Check a notice against the ledger. The inbox asks the custodians whenever it shows the item."""
         session, database = self._session, self._services.database
+        if notice.kind == WITHDRAWAL_KIND:
+            await database.run(self._withdraw, notice)
+            return
         await wait_until_visible(session.rpc)
         reader = await session.state(IDENTITIES, notice.subject)
         is_staff = reader is not None and (reader.kind, reader.sponsor) == (PRACTITIONER, session.identity)
@@ -63,6 +74,19 @@ class Arrivals:
                         _deliver(transaction, item, session.clock_ms)
 
         await database.run(store)
+
+    def _withdraw(self, notice: Notice) -> None:
+        """Mark the letters that a member has announced as withdrawn, and open their items again."""
+        with self._services.database.write() as transaction:
+            if not member_notices.finish_unchanged(transaction, notice):
+                return
+            for item in inbox.of_patient(transaction, notice.patient):
+                if (item.kind, item.source, item.audience) == ("letter", notice.member, ""):
+                    parts = [
+                        replace(part, change="withdrawn") if part.record in notice.records else part
+                        for part in item.parts
+                    ]
+                    inbox.change(transaction, item.patient, item.name, parts, self._session.clock_ms)
 
 
 def _item(

@@ -12,7 +12,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.records import records
 from consilium.database import DatabaseTransaction, addressed_letters
-from consilium.database.addressed_letters import AddressedLetter
+from consilium.database.addressed_letters import UNKNOWN_ADDRESSEE, AddressedLetter
 from consilium.database.jobs import Follower
 from consilium.formats import strict
 from consilium.formats.fhir.letters import addressees_of, original_of
@@ -22,6 +22,7 @@ from consilium.gateway.letters.own_letters import Doctors, read_letter
 from consilium.gateway.referrals.collector import ACCESS_KINDS, EVENT_TIMEOUT_S
 from consilium.gateway.referrals.own_records import versions_of
 from consilium.gateway.subscriptions.topics import RECORD_KINDS
+from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.periods import data_period
 from consilium.ledger import codec
@@ -49,6 +50,7 @@ class Collector:
         self._database = journal.database
         self._gate = gate
         self._doctors = Doctors(institution, self._database)
+        self._screens_letters = table_of(self._database.config).screens_letters
         self.job = Follower[Sequence[_Finding]](
             name="letters.events",
             database=self._database,
@@ -135,7 +137,11 @@ class Collector:
         times_ms = (written and written.start_ms, record.header.period_end_ms, record.header.period_start_ms)
         if max(filter(None, times_ms), default=event.time_ms) < event.time_ms - RECENT_MS:
             return []
-        members = await self._doctors.members_of(addressees_of(record.resource))
+        links = addressees_of(record.resource)
+        members = await self._doctors.members_of(links)
+        # Without the screen every letter is restricted, and each one that goes by post would open an item.
+        if self._screens_letters and self._doctors.unknown_among(links, members):
+            members[UNKNOWN_ADDRESSEE] = UNKNOWN_ADDRESSEE
         # The ledger may link a version to its predecessor only in a later block.
         letter_id = await first_version(earlier_id or record_id) if members else b""
         return [

@@ -89,8 +89,9 @@ def review_of(letter: Resource, binaries: Sequence[Resource]) -> Review:
 
 
 def has_same_content(letter: Resource, other: Resource) -> bool:
-    """Return whether two versions of a letter say the same. A label or a recognised text makes no difference."""
-    return all(letter.get(name) == other.get(name) for name in ("content", "section", "text"))
+    """Return whether two versions of a letter or a file say the same, apart from labels and recognised text."""
+    contents = ("content", "section", "text", "data", "_data")
+    return all(letter.get(name) == other.get(name) for name in contents)
 
 
 def shortened_copy(

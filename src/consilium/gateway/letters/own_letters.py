@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from consilium.client.content_ids import listing_id
@@ -48,6 +48,12 @@ class Doctors:
             for named_id, party in zip(named_ids, identities, strict=True)
             if party is not None and party.kind in (identity.INSTITUTION, identity.PRACTITIONER)
         }
+
+    def unknown_among(
+        self, links: Sequence[Mapping[str, Any]], members: Mapping[bytes, bytes]
+    ) -> list[Mapping[str, Any]]:
+        """Return the references for which `members_of` has found nobody."""
+        return [link for link in links if self.ledger_id(link) not in members]
 
     def ledger_id(self, link: Mapping[str, Any]) -> bytes | None:
         """Return the id that a reference stands for, without asking the ledger."""

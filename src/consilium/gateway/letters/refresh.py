@@ -5,7 +5,8 @@ Every answer is a prediction from certified state, so the addressee learns nothi
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import hashlib
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -16,7 +17,12 @@ from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import DatabaseTransaction, addressed_letters, inbox, member_notices, referrals
-from consilium.database.addressed_letters import EARLIER_RELEASES_MAX, AddressedLetter, State
+from consilium.database.addressed_letters import (
+    EARLIER_RELEASES_MAX,
+    UNKNOWN_ADDRESSEE,
+    AddressedLetter,
+    State,
+)
 from consilium.database.jobs import WorkQueue
 from consilium.database.member_notices import Notice
 from consilium.formats.fhir.display import mapping
@@ -25,10 +31,12 @@ from consilium.formats.fhir.values import parts, text
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.letters import copies, releases
-from consilium.gateway.letters.arrivals import NOTICE_KIND
+from consilium.gateway.letters.arrivals import NOTICE_KIND, WITHDRAWAL_KIND
 from consilium.gateway.letters.collector import RECENT_MS
 from consilium.gateway.letters.own_letters import Doctors, read_letter
+from consilium.gateway.letters.withholdings import is_withheld, withholdings_of
 from consilium.gateway.referrals import access
+from consilium.gateway.referrals.effects import letters_to_peer
 from consilium.gateway.referrals.own_records import versions_of
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.ingest.classification.classifier import label_classes
@@ -44,19 +52,31 @@ RETRY_S_MAX: Final = 30.0
 WAITING_REPEAT_MS: Final = DAY_MS
 """How often a recent letter is looked at without an event, because a new link or a new employer has none here."""
 REPEAT_MS: Final = 30 * DAY_MS
+UNCERTAIN_REPEAT_MS_MIN: Final = 1_000
+"""A denial's conditions reach a custodian after its event. The pause before the next look grows with its age."""
 KEPT_MS: Final = 400 * DAY_MS
 """How long a withheld letter can be released. A released one stays longer, so that the desk can revoke it."""
 NAME_CHARS_MAX: Final = 200
 
 
 class _Look(NamedTuple):
-    """A letter as it was read. `version` identifies its newest record and categories, and is empty if it has ended."""
+    """A letter as it was read.
+
+    Attributes:
+        version: Identifies its newest record and files, and is empty if it has ended.
+        unread_denial_ms: When the patient made the latest denial whose conditions the gateway could not read.
+        withdrawn_ids: The records that the addressee could read, and that no longer hold.
+        other_rows: The rows of its addressees whom the gateway can find, if this row is for the unknown ones.
+    """
 
     letter: AddressedLetter
     version: bytes = b""
     title: str = ""
     author: bytes = b""
     is_sensitive: bool = False
+    unread_denial_ms: int = 0
+    withdrawn_ids: tuple[bytes, ...] = ()
+    other_rows: Sequence[AddressedLetter] = ()
 
 
 class Refresher:
@@ -96,9 +116,27 @@ class Refresher:
         return history, None if DELETED in parts(mapping(record.resource.get("meta")).get("tag")) else record
 
     async def _look(self, letter: AddressedLetter) -> _Look:
-        session, patient = self._session, letter.patient
-        history, record = await self._newest(patient, letter.letter)
+        history, record = await self._newest(letter.patient, letter.letter)
         copy_line = await self._valid_copy(letter, history, record)
+        look = await self._look_at_access(letter, history, record, copy_line)
+        valid_ids = {copy_line.record} if copy_line else set()
+        if record is not None and record.resource.get("status") != "superseded":
+            # A correction that the addressee can read replaces the earlier version in his inbox.
+            is_readable = history[-1].record in look.letter.readable_ids
+            valid_ids.update(line.record for line in (history if is_readable else history[-1:]))
+        withdrawn_ids = tuple(record_id for record_id in letter.readable_ids if record_id not in valid_ids)
+        return look._replace(withdrawn_ids=withdrawn_ids)
+
+    async def _look_at_access(
+        self,
+        letter: AddressedLetter,
+        history: Sequence[RecordLine],
+        record: OwnRecord | None,
+        copy_line: RecordLine | None,
+    ) -> _Look:
+        session, patient = self._session, letter.patient
+        if record is not None and letter.addressee == UNKNOWN_ADDRESSEE:
+            return await self._look_without_addressee(letter, history[-1], record, copy_line is not None)
         if record is None or not await self._is_awaited(letter, record):
             granted = await releases.releases_of(session, letter)
             ended = replace(
@@ -122,20 +160,20 @@ class Refresher:
         # A release of the previous version may have been given since the last look.
         letter = replace(letter, releases=letter.consent_ids, offer=offer)
         granted = await releases.releases_of(session, letter)
+        withholdings = await withholdings_of(session, letter)
         readable_copy = copy_line if copy_line and scope.without_selective().permits(copy_line) else None
+        if readable_copy and await is_withheld(session, withholdings, [readable_copy]):
+            readable_copy = None
         state = _state(scope, compartments, releases.is_released(letter, granted), readable_copy is not None)
+        if await is_withheld(session, withholdings, [*history, *lines[1:]]):
+            state, readable_copy = "blocked" if sensitive_ids else "unshared", None
         readable_ids = [readable_copy.record] if readable_copy else []
         readable_ids += [line.record] if state in ("readable", "released") else []
-        authors = await self._doctors.members_of(
-            parts([resource.get("authenticator"), *parts(resource.get("author"))])
-        )
-        own_staff = (person for person, member in authors.items() if person != member == session.identity)
         letter = replace(
             letter,
             state=state,
-            addressee_name=next((text(link.get("display")) for link in self._links_to(letter, record)), "")[
-                :NAME_CHARS_MAX
-            ],
+            addressee_name=_names_of(self._links_to(letter, record)[:1]),
+            is_uncertain=bool(withholdings.unread_ms),
             releases=tuple(granted.used_ids[-EARLIER_RELEASES_MAX:]),
             readable_ids=tuple(readable_ids),
             has_copy=copy_line is not None,
@@ -144,8 +182,50 @@ class Refresher:
             and offer is not None
             and offer.consent_ids[0] in granted.used_ids,
         )
-        version = b"".join((line.record, *sorted(compartments)))
-        return _Look(letter, version, copies.title_of(resource), next(own_staff, b""), bool(sensitive_ids))
+        title, author = copies.title_of(resource), await self._author(resource)
+        return _Look(letter, _version_of(lines), title, author, bool(sensitive_ids), withholdings.unread_ms)
+
+    async def _look_without_addressee(
+        self, letter: AddressedLetter, line: RecordLine, record: OwnRecord, has_copy: bool
+    ) -> _Look:
+        """Look at a letter for the addressees whom the gateway cannot find. Only a copy can help them."""
+        session, resource = self._session, record.resource
+        links = addressees_of(resource)
+        members = await self._doctors.members_of(links)
+        unknown_links = self._doctors.unknown_among(links, members)
+        general_ids = (await access.scope_for(session, session.identity, letter.patient)).general
+        lines, _ = await releases.parts_of(
+            session, letter.patient, line, record, is_general=line.compartment in general_ids
+        )
+        is_sensitive = not access.compartments_of(lines).issubset(general_ids)
+        if not is_sensitive and not letter.copies:
+            return _Look(letter)
+        is_awaited = is_sensitive and bool(unknown_links) and await self._is_current(letter, record)
+        other_rows = [  # An operator may have mapped an addressee since the letter arrived.
+            AddressedLetter(
+                letter.patient, letter.letter, addressee, member, letter.sent_ms, copies=letter.copies
+            )
+            for addressee, member in members.items()
+            if is_sensitive and member != session.identity
+        ]
+        letter = replace(
+            letter,
+            state="unknown-addressee" if is_awaited else "ended",
+            record=line.record,
+            resource_type=resource["resourceType"],
+            addressee_name=_names_of(unknown_links),
+            has_copy=has_copy,
+        )
+        title, author = copies.title_of(resource), await self._author(resource)
+        return _Look(letter, _version_of(lines), title, author, is_sensitive, other_rows=other_rows)
+
+    async def _author(self, resource: Mapping[str, Any]) -> bytes:
+        """Return the ledger id of the staff member who has signed or written a letter, or nothing."""
+        authors = await self._doctors.members_of(
+            parts([resource.get("authenticator"), *parts(resource.get("author"))])
+        )
+        institution = self._session.identity
+        return next((person for person, member in authors.items() if person != member == institution), b"")
 
     async def _is_awaited(self, letter: AddressedLetter, record: OwnRecord) -> bool:
         """Return whether a letter is current and still meant for its addressee, and the patient is alive."""
@@ -157,15 +237,15 @@ class Refresher:
                     for referral in referrals.of_patient(transaction, letter.patient)
                     if referral.peer == letter.addressee and (progress := referral.progress)
                     if progress.state not in ("cancelled", "declined")
-                    for version in progress.letters
+                    for version in letters_to_peer(referral, progress)
                 )
 
         is_addressed = bool(self._links_to(letter, record)) or await self._database.query(is_referred)
-        is_current = record.resource.get("status") != "superseded"
-        return (
-            is_addressed
-            and is_current
-            and not await deaths.has_died(self._session, self._database, [letter.patient])
+        return is_addressed and await self._is_current(letter, record)
+
+    async def _is_current(self, letter: AddressedLetter, record: OwnRecord) -> bool:
+        return record.resource.get("status") != "superseded" and not await deaths.has_died(
+            self._session, self._database, [letter.patient]
         )
 
     def _links_to(self, letter: AddressedLetter, record: OwnRecord) -> list[dict[str, Any]]:
@@ -204,6 +284,7 @@ class Refresher:
                 and source is not None
                 and copies.has_same_content(source.resource, original.resource)
                 and original.resource.get("status") != "superseded"
+                and not await self._has_corrected_file(letter, history[-1], original, copy_history[0])
             )
             if copy.resource.get("status") == "current" and not is_valid:
                 patch["status"] = "superseded"
@@ -213,6 +294,21 @@ class Refresher:
             elif copy.resource.get("status") == "current":
                 valid_line = copy_history[-1]
         return valid_line
+
+    async def _has_corrected_file(
+        self, letter: AddressedLetter, line: RecordLine, original: OwnRecord, copy_line: RecordLine
+    ) -> bool:
+        """Return whether a file has changed since a copy was made. That gives its letter no new version."""
+        session = self._session
+        lines, _ = await releases.parts_of(session, letter.patient, line, original, is_general=True)
+        newer_ids = [file.record for file in lines[1:] if file.anchored_ms > copy_line.anchored_ms]
+        for history in await versions_of(session, letter.patient, newer_ids) if newer_ids else ():
+            earlier_lines = [file for file in history if file.anchored_ms <= copy_line.anchored_ms]
+            earlier = await read_letter(session, earlier_lines[-1].record) if earlier_lines else None
+            newest = await read_letter(session, history[-1].record)
+            if not (earlier and newest and copies.has_same_content(earlier.resource, newest.resource)):
+                return True
+        return False
 
     async def _write(self, request: WriteRequest, letter: AddressedLetter) -> None:
         requester = FhirRequester(self._session, is_service=True, automated=True, patient=letter.patient)
@@ -226,6 +322,14 @@ class Refresher:
             if stored is None or stored.wakeups != letter.wakeups:
                 return False  # The look is out of date, and the letter is due again.
             age_ms = now_ms - letter.sent_ms
+            for row in look.other_rows:
+                if addressed_letters.current(transaction, row) is None:
+                    addressed_letters.wake(transaction, row)
+            if look.withdrawn_ids:
+                notice = Notice(
+                    letter.member, WITHDRAWAL_KIND, letter.patient, letter.addressee, look.withdrawn_ids
+                )
+                member_notices.send(transaction, notice, now_ms)
             is_news = _tell_sender(transaction, look, now_ms)
             if letter.is_referral and (stored.state, stored.readable_ids) != (
                 letter.state,
@@ -239,10 +343,19 @@ class Refresher:
                 return False
             letter = _tell_addressee(transaction, replace(letter, reported=look.version), stored, now_ms)
             is_waiting = age_ms < RECENT_MS and not letter.readable_ids
-            addressed_letters.save(
-                transaction, letter, now_ms + (WAITING_REPEAT_MS if is_waiting else REPEAT_MS)
-            )
+            pause_ms = WAITING_REPEAT_MS if is_waiting else REPEAT_MS
+            if look.unread_denial_ms:
+                pause_ms = min(pause_ms, max(UNCERTAIN_REPEAT_MS_MIN, now_ms - look.unread_denial_ms))
+            addressed_letters.save(transaction, letter, now_ms + pause_ms)
             return is_news and letter.state == "withheld"
+
+
+def _version_of(lines: Sequence[RecordLine]) -> bytes:
+    return hashlib.sha256(b"".join(line.record for line in lines)).digest()
+
+
+def _names_of(links: Sequence[Mapping[str, Any]]) -> str:
+    return ", ".join(filter(None, (text(link.get("display")) for link in links)))[:NAME_CHARS_MAX]
 
 
 def _state(scope: Scope, compartments: set[bytes], is_released: bool, has_readable_copy: bool) -> State:
@@ -261,13 +374,19 @@ def _tell_sender(transaction: DatabaseTransaction, look: _Look, now_ms: int) -> 
     """Open an item once for each version that is withheld, close it after a remedy, and return whether it opened."""
     letter = look.letter
     name = f"withheld {letter.letter.hex()} from {letter.addressee.hex()}"
-    if not look.version or letter.state not in ("withheld", "blocked"):
+    is_unreachable = letter.state == "unknown-addressee" and not letter.has_copy
+    if not look.version or not (letter.state in ("withheld", "blocked") or is_unreachable):
         inbox.close(transaction, letter.patient, name, now_ms)
         return False
     if look.version == letter.reported:
         return False
     part = inbox.Part(
-        look.title or "Letter", letter.record, letter.resource_type, time_ms=letter.sent_ms, is_sensitive=True
+        look.title or "Letter",
+        letter.record,
+        letter.resource_type,
+        time_ms=letter.sent_ms,
+        is_sensitive=True,
+        digest=look.version,
     )
     item = inbox.Item(
         letter.patient,

@@ -14,21 +14,21 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.crypto.obligations import facts_of
 from consilium.client.operations.charts.parts import family_of
-from consilium.client.operations.charts.patient_data import conditions_of
 from consilium.client.operations.charts.record_links import ChartLinks, links_of
 from consilium.client.operations.consent.consent import grant_provisions
-from consilium.client.operations.consent.withholding_conditions import is_withholding, lasting_name
+from consilium.client.operations.consent.withholding_conditions import lasting_name
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.session import Session
 from consilium.contracts.access import consent
-from consilium.contracts.access.consent import CONSENTS, EVERYBODY, GRANTS, PERMIT, Provision, RevokeConsent
+from consilium.contracts.access.consent import CONSENTS, PERMIT, Provision, RevokeConsent
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.conditions import REFERENCES_MAX, Condition, meets
+from consilium.contracts.kernel.conditions import REFERENCES_MAX, Condition
 from consilium.contracts.records import records
 from consilium.database import Database
 from consilium.database.addressed_letters import AddressedLetter, Offer
 from consilium.gateway.core.requester import TREATMENT
-from consilium.gateway.letters.own_letters import read_letter
+from consilium.gateway.letters.withholdings import is_withheld, withholdings_of
+from consilium.gateway.referrals.own_records import versions_of
 from consilium.ingest.matching.reconciliation import OwnRecord
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -151,7 +151,8 @@ async def grant(institution: Session, patient: Session, letter: AddressedLetter)
         return
     if offer is None or releases.next_id is None or letter.state in ("blocked", "ended"):
         raise Refused("letters.not_releasable")
-    if await _is_withheld(institution, patient, letter):
+    (history, *_) = await versions_of(institution, letter.patient, [letter.record]) or [[]]
+    if await is_withheld(institution, await withholdings_of(patient, letter), history):
         raise Refused("letters.not_releasable", "the patient has withheld this letter")
     until_ms, unreached = patient.clock_ms + RELEASE_MS, set[bytes]()
     await grant_provisions(
@@ -170,21 +171,6 @@ async def revoke(institution: Session, patient: Session, letter: AddressedLetter
     """Revoke a letter's releases with the patient's managed wallet. Raises as `Session.submit`."""
     for consent_id in (await releases_of(institution, letter)).active_ids:
         await patient.act("consent.revoke", RevokeConsent(consent_id), certified=True)
-
-
-async def _is_withheld(institution: Session, patient: Session, letter: AddressedLetter) -> bool:
-    """Return whether the patient has withheld the letter from everybody, which overrides a release."""
-    grants = await patient.state(GRANTS, letter.patient, EVERYBODY)
-    if not grants or (record := await read_letter(institution, letter.record)) is None:
-        return False
-    for consent_id in grants.consents:
-        if (entry := await patient.state(CONSENTS, consent_id)) and is_withholding(entry):
-            conditions = await conditions_of(patient, consent_id)
-            if any(
-                meets(condition, facts_of(institution.identity, record.header)) for condition in conditions
-            ):
-                return True
-    return False
 
 
 async def _has_enough_custodians(session: Session, offer: Offer, unreached: set[bytes]) -> bool:

@@ -20,12 +20,14 @@ from consilium.database.care_relationships import Care
 from consilium.database.exchange import registrations
 from consilium.database.referrals import Referral
 from consilium.formats import strict
-from consilium.formats.fhir.referrals import OPEN_STATES, Progress
+from consilium.formats.fhir.referrals import DOCUMENT_TYPES, OPEN_STATES, WITHDRAWN, Progress, Version
 from consilium.ingest.matching.following_events import ANCHORING_MS, OPEN_ORDER_MS
 from consilium.ingest.validation.periods import moment
 
 REPLY_MS: Final = 14 * DAY_MS
 """How long after its acceptance, or after its appointment, a referral may stay without a reply."""
+RECENT_REPLY_MS: Final = 30 * DAY_MS
+"""The author of an older reply is no longer asked to shorten it."""
 
 
 def apply(
@@ -43,8 +45,8 @@ def apply(
             is_answer = version.kind == "reply" or (version.kind == "task" and version.letters)
             if is_answer and version.record not in known_ids:
                 check_answer(transaction, version.account or referral.patient, version.record, now_ms)
-        if progress is not None and referral.peer != institution:
-            _address_letters(transaction, referral, earlier, progress)
+    if progress is not None and referral.peer != institution:
+        _address_letters(transaction, referral, earlier, progress, now_ms)
     if progress is None or progress == earlier:
         return
     if referral.role == "sender":
@@ -56,12 +58,34 @@ def apply(
         _note_care(transaction, referral, earlier, progress, now_ms)
 
 
+def letters_to_peer(referral: Referral, progress: Progress) -> list[Version]:
+    """Return the newest versions of the sender's letters, or of the documents with which the recipient replies."""
+    if referral.role == "sender":
+        return progress.letters
+    replies = (version for version in referral.versions if version.kind == "reply")
+    newest = {version.resource: version for version in sorted(replies, key=lambda version: version.number)}
+    return [
+        version
+        for version in newest.values()
+        if version.resource_type in DOCUMENT_TYPES and version.status not in (WITHDRAWN, "superseded")
+    ]
+
+
 def _address_letters(
-    transaction: DatabaseTransaction, referral: Referral, earlier: Progress | None, progress: Progress
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    earlier: Progress | None,
+    progress: Progress,
+    now_ms: int,
 ) -> None:
-    """Make the gateway check whether the recipient can read the sensitive letters of an open, general referral."""
-    is_wanted = progress.state in OPEN_STATES and not progress.request.is_sensitive
-    for version in (version for version in progress.letters if version.is_sensitive):
+    """Make the gateway check whether the other party can read the sensitive letters of a general referral."""
+    for version in (version for version in letters_to_peer(referral, progress) if version.is_sensitive):
+        is_wanted = not progress.request.is_sensitive and (
+            progress.state in OPEN_STATES
+            if referral.role == "sender"
+            else version.time_ms > now_ms - RECENT_REPLY_MS
+            and progress.state not in ("cancelled", "declined")
+        )
         letter = AddressedLetter(
             referral.patient,
             version.resource,

@@ -113,7 +113,7 @@ export default {
   "today.kind.corrected-result": "Korrigierter Befund",
   "today.kind.letter": "Brief",
   "today.kind.withheld-letter": "Brief ist für die empfangende Stelle nicht lesbar",
-  "today.explanation.withheld-letter": "Öffnen Sie diesen Eintrag, um zu sehen, welche Abschnitte den Brief zurückhalten. Die betroffene Person kann ihn freigeben, oder Sie senden eine gekürzte Kopie.",
+  "today.explanation.withheld-letter": "Öffnen Sie diesen Eintrag, um zu sehen, welche Abschnitte den Brief zurückhalten. Die Seite zeigt auch, was Sie oder die betroffene Person tun können.",
   "today.kind.referral": "Überweisung",
   "today.kind.order": "Auftrag",
   "today.kind.overdue-order": "Auftrag ohne Befund",

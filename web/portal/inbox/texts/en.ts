@@ -113,7 +113,7 @@ export default {
   "today.kind.corrected-result": "Corrected result",
   "today.kind.letter": "Letter",
   "today.kind.withheld-letter": "Addressee cannot read the letter",
-  "today.explanation.withheld-letter": "Open this item to see which passages withhold the letter. The patient can release it, or you can send a shortened copy.",
+  "today.explanation.withheld-letter": "Open this item to see which passages withhold the letter. The page also shows what you or the patient can do.",
   "today.kind.referral": "Referral",
   "today.kind.order": "Order",
   "today.kind.overdue-order": "Order without a result",

@@ -154,20 +154,20 @@ def human_name(node: Node) -> Json:
     return {"use": use, **parts, "family": " ".join(parts["family"])}
 
 
-def party(role: Node) -> Json:
-    """Return a Reference that names the person, or else the organisation, in an assigned role."""
-    name = human_name(role.child("assignedPerson/name"))
+def display_name(node: Node) -> str:
+    """Return a person's name as one text."""
+    name = human_name(node)
     name_parts = [
         *name.get("prefix", ()),
         *name.get("given", ()),
         name.get("family"),
         *name.get("suffix", ()),
     ]
-    display_name = name.get("text") or " ".join(filter(None, name_parts))
-    if not display_name:
-        return (
-            {"display": organisation_name}
-            if (organisation_name := role.child("representedOrganization/name").take_text())
-            else {}
-        )
-    return {"display": display_name}
+    return str(name.get("text") or " ".join(filter(None, name_parts)))
+
+
+def party(role: Node) -> Json:
+    """Return a Reference that names the person, or else the organisation, in an assigned role."""
+    name = display_name(role.child("assignedPerson/name"))
+    name = name or role.child("representedOrganization/name").take_text()
+    return {"display": name} if name else {}

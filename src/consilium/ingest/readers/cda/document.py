@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from typing import Final, NamedTuple
 
+from consilium.formats.fhir.letters import ADDRESSEE
 from consilium.ingest.readers.cda import activities, concepts, concerns
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError, pruned
 from consilium.ingest.readers.cda.elements import Node, Source, collapsed
@@ -142,6 +143,7 @@ def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> 
         title = root.child("title").take_text() or document_type.get("text")
         resource = {
             "resourceType": "Composition",
+            "extension": _addressees(root),
             "identifier": next(iter(concepts.identifiers(root)), None),
             # CDA has no draft documents, except through this extension.
             "status": "preliminary" if root.child("statusCode").take("code") == "active" else "final",
@@ -155,6 +157,20 @@ def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> 
             "section": [_composed(section) for section in sections],
         }
         builder.add(resource, root.child("effectiveTime").peek("value"), document_type)
+
+
+def _addressees(root: Node) -> list[Json]:
+    """Return an extension for each doctor or institution to which a document is addressed."""
+    extensions = []
+    for recipient in root.children("informationRecipient/intendedRecipient"):
+        organisation = recipient.child("receivedOrganization")
+        name = concepts.display_name(recipient.child("informationRecipient/name"))
+        # The number of a doctor's practice would open her letter to all of her colleagues.
+        identifiers = concepts.identifiers(recipient) or ([] if name else concepts.identifiers(organisation))
+        name = name or organisation.child("name").take_text()
+        if addressee := pruned({"identifier": next(iter(identifiers), None), "display": name}):
+            extensions.append({"url": ADDRESSEE, "valueReference": addressee})
+    return extensions
 
 
 def _composed(section: _Section) -> Json:
@@ -194,6 +210,7 @@ def _unstructured(builder: Builder, root: Node, body: Node) -> None:
     }
     resource = {
         "resourceType": "DocumentReference",
+        "extension": _addressees(root),
         "identifier": concepts.identifiers(root),
         "status": "current",
         "type": concepts.concept(root.child("code")),

@@ -9,6 +9,7 @@ from contextlib import closing
 
 import pytest
 
+from consilium.formats.fhir.letters import addressees_of
 from consilium.ingest.payloads import prepare
 from consilium.ingest.readers.cda.reader import ClinicalDocuments
 from consilium.ingest.readers.content import in_memory
@@ -207,3 +208,25 @@ def test_a_result_that_is_no_laboratory_test_has_its_orders_category(code, name,
     assert [
         concept["coding"][0]["code"] for concept in observation["category"] if "coding" in concept
     ] == categories
+
+
+def test_a_document_names_its_addressees_and_not_a_doctors_whole_practice() -> None:
+    doctor = (
+        "<informationRecipient><name><given>Peter</given><family>Moss</family></name></informationRecipient>"
+    )
+    practice = '<receivedOrganization><id root="1.2.3" extension="77"/><name>Elm Practice</name></receivedOrganization>'
+    doctor_id = '<id root="2.16.840.1.113883.4.6" extension="1234567893"/>'
+    recipients = "".join(
+        f"<informationRecipient><intendedRecipient>{content}</intendedRecipient></informationRecipient>"
+        for content in (doctor_id + doctor + practice, doctor + practice, practice, '<id nullFlavor="NI"/>')
+    )
+    resources = values(read(document().replace("</custodian>", f"</custodian>{recipients}")))
+    (composition,) = [resource for resource in resources if resource["resourceType"] == "Composition"]
+    assert addressees_of(composition) == [
+        {
+            "identifier": {"system": "http://hl7.org/fhir/sid/us-npi", "value": "1234567893"},
+            "display": "Peter Moss",
+        },
+        {"display": "Peter Moss"},
+        {"identifier": {"system": "urn:oid:1.2.3", "value": "77"}, "display": "Elm Practice"},
+    ]
