@@ -37,6 +37,13 @@ BELOW_THEIR_LIMIT: Final = {
         "It stops at MEMBERS_MAX, but it may list other members, and it logs the day's first read of each.",
     ),
     "GET /apps/claims/desk/payments": "It stops at ROWS_MAX, but the newest payments are other ones.",
+    **dict.fromkeys(
+        (
+            "GET /apps/console/transactions/{transaction}",
+            "GET /apps/console/transactions/{transaction}/receipt",
+        ),
+        "It reads the events of one block, in pages of BLOCK_EVENTS_PER_PAGE, which the first size does not fill.",
+    ),
     "GET /apps/messages/tips": "Each batch of patients brings a health tip. It stops at TIPS_SHOWN_MAX.",
     "GET /apps/vaccination/doses": "It stops at ROWS_PER_STATE_MAX, which the rarer states do not reach.",
     "GET /staff/inbox/counts": "Each query of items, threads and alerts has a limit, but the test does not fill all.",
