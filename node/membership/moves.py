@@ -9,20 +9,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
 import structlog
 
-from consilium.config.layout import CARD_FILE, CONFIG_FILE
-from consilium.config.loader import CONFIG_BYTES_MAX, Config
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import CONFIG_BYTES_MAX, Config, load_config
 from consilium.config.sections.node import PEERS_MAX
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag, verify
 from consilium.ledger.errors import Refused
 from consilium.node.membership.addresses import ADDRESS_CHARS_MAX
-from consilium.node.membership.genesis.ceremony import add_peers, check_address, read_card
+from consilium.node.membership.genesis.ceremony import add_peers, check_address
 from consilium.node.membership.invitations.issuing import own_address
 from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
@@ -63,14 +64,21 @@ class Moves(codec.Wire, frozen=True):
 
 class _Saved(codec.Wire, frozen=True):
     own_address: str
-    """The address that this node last had, or an empty text if that is the one on its card."""
+    """The address that this node had before or after its last move, or an empty text if it has never moved."""
     known: Moves
 
 
 def note_former_address(config: Config, address: str) -> None:
-    """Make the node announce its card's new address at its next start. Raises OSError."""
+    """Make the node announce its new address at its next start. Raises OSError."""
     if not (saved := _load(config)).own_address:
         _store(config, _Saved(address, saved.known))
+
+
+def note_current_address(folder: Path) -> None:
+    """Make a local node announce its port if that changes. This does nothing in a folder without a valid card."""
+    with suppress(Refused, OSError):
+        config = load_config(folder / CONFIG_FILE)
+        note_former_address(config, own_address(config))
 
 
 def addresses_after_moves(config: Config) -> dict[bytes, str]:
@@ -101,6 +109,12 @@ def _load(config: Config) -> _Saved:
 
 def _store(config: Config, saved: _Saved) -> None:
     write_atomically(_path(config), codec.encode(saved))
+
+
+def _store_moves(config: Config, known: Moves) -> _Saved:
+    """Store some moves, and keep a former address that a command has noted while the node was running."""
+    _store(config, saved := _Saved(_load(config).own_address, known))
+    return saved
 
 
 def _chosen_keys(config: Config) -> set[str]:
@@ -171,26 +185,28 @@ class MoveExchange:
             if peer not in self._told_at_s and self._peers.send(peer, Kind.MOVES, codec.encode(saved.known)):
                 self._told_at_s[peer] = now_s
 
-    def _with_own_move(self) -> _Saved:
+    def _with_own_move(self, heard_move: Move | None = None) -> _Saved:
+        """Sign a move if the address has changed, or if a restore has undone a move that the peers still repeat."""
         config, own_key = self._config(), self._node_key.public
         saved = _load(config)
         try:
             address = own_address(config)
             check_address(address)
-            former_address = saved.own_address or read_card(config.folder / CARD_FILE).address
         except Refused:
             return saved  # A node without a card has no address to offer, but can still pass on others.
-        if address == former_address:
-            return saved
         moves = {move.key: move for move in saved.known.moves}
-        sequence = max(int(wall_s() * 1_000), moves[own_key].sequence + 1 if own_key in moves else 0)
+        if heard_move.address == address if heard_move else saved.own_address in ("", address):
+            return saved
+        earlier_move = heard_move or moves.get(own_key)
+        sequence = max(int(wall_s() * 1_000), earlier_move.sequence + 1 if earlier_move else 0)
         moves[own_key] = sign_move(self._node_key, self._chain_id, sequence, address)
         _store(config, saved := _Saved(address, Moves(list(moves.values())[-PEERS_MAX:])))
         return saved
 
     async def _follow(self, saved: _Saved, message: Moves) -> _Saved:
         peer_keys = {self._newest_key(bytes(peer.key)) for peer in self._config().p2p.peers}
-        wanted_keys = {*self._validator_keys(), *peer_keys} - {self._node_key.public}
+        own_key = self._node_key.public
+        wanted_keys = {*self._validator_keys(), *peer_keys, own_key}
         sequences = {move.key: move.sequence for move in saved.known.moves}
         newer_moves = [
             move
@@ -199,15 +215,15 @@ class MoveExchange:
         ]
         if not newer_moves or not (new_moves := await asyncio.to_thread(self._verified, newer_moves)):
             return saved
+        heard_move, known_before = new_moves.pop(own_key, None), saved.known
         config = await self._reload()
         await self._replace_addresses(config, new_moves)
-        own_key = self._node_key.public
-        moves = {
-            move.key: move for move in saved.known.moves if move.key in wanted_keys or move.key == own_key
-        }
-        saved = _Saved(saved.own_address, Moves(list((moves | new_moves).values())[: PEERS_MAX + 1]))
-        await asyncio.to_thread(_store, config, saved)
-        self._told_at_s.clear()
+        moves = {move.key: move for move in saved.known.moves if move.key in wanted_keys} | new_moves
+        saved = await asyncio.to_thread(_store_moves, config, Moves(list(moves.values())[: PEERS_MAX + 1]))
+        if heard_move is not None:
+            saved = await asyncio.to_thread(self._with_own_move, heard_move)
+        if saved.known != known_before:
+            self._told_at_s.clear()
         return saved
 
     def _verified(self, moves: list[Move]) -> dict[bytes, Move]:

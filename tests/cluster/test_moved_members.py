@@ -3,8 +3,9 @@
 import asyncio
 
 import pytest
+from typer.testing import CliRunner
 
-from consilium.config.editor import change_config
+from consilium.cli import main
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 
@@ -16,7 +17,8 @@ async def test_two_members_that_move_at_once_find_each_other(reserved_port):
         ports = {index: reserved_port() for index in (1, 2)}
         for index, port in ports.items():
             await cluster.stop_node(index)
-            change_config(cluster.nodes[index].path / "consilium.toml", {"p2p.port": str(port)})
+            arguments = ["node", "set", str(cluster.nodes[index].path), f"p2p.port={port}"]
+            assert CliRunner().invoke(main.app, arguments).exit_code == 0
         await asyncio.gather(*map(cluster.restart, ports))
 
         async def knows_the_other():

@@ -275,6 +275,10 @@ def set_keys(
     new_settings = dict(change.partition("=")[::2] for change in changes if "=" in change)
     if len(new_settings) != len(changes):
         raise Refused("cli.bad_value", "expected KEY=VALUE, each key once")
+    if "p2p.port" in new_settings:
+        from consilium.node.membership.moves import note_current_address
+
+        note_current_address(folder)
     change_config(folder / CONFIG_FILE, new_settings)
     for key in new_settings:
         if (variable := variable_of(*key.split("."))) in os.environ:

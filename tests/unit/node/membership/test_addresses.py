@@ -221,6 +221,24 @@ async def test_two_members_that_move_at_once_find_each_other_and_an_old_statemen
     assert moves.addresses_after_moves(network.north.config)[network.lake.key] == "lake.example:3"
 
 
+async def test_a_member_that_restores_a_backup_from_before_its_move_is_found_again(network):
+    async with network.running():
+        move(network.lake, "lake.example:2")
+        network.lake.moves.handle(
+            network.north.key,
+            codec.encode(
+                moves.Moves([moves.sign_move(network.ridge.node_key, CHAIN_ID, 1, "ridge.example:7100")])
+            ),
+        )
+        await asyncio.sleep(SETTLE_S)
+    async with network.running():
+        assert network.ridge.address_of(network.lake) == "lake.example:2"
+    (network.lake.folder / moves.FILE).unlink()
+    network.lake.move_to("lake.example:7100")
+    async with network.running():
+        assert network.ridge.address_of(network.lake) == "lake.example:7100"
+
+
 async def test_a_move_leaves_an_address_in_the_configuration_file(network):
     with (network.ridge.folder / CONFIG_FILE).open("a") as file:
         file.write(f'[[p2p.peers]]\nkey = "{network.lake.key.hex()}"\naddress = "vpn.example:1"\n')
