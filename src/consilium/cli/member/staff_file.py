@@ -29,13 +29,14 @@ SPELLINGS: Final = {
 ACTIVE_COLUMNS: Final = ("active", "enabled", "status", "aktiv")
 INACTIVE_COLUMNS: Final = (
     *("inactive", "disabled", "suspended", "deactivated", "blocked", "deleted", "terminated", "archived"),
-    *("inaktiv", "deaktiviert", "gesperrt"),
+    *("blockcredential", "inaktiv", "deaktiviert", "gesperrt", "ausgeschieden"),
 )
 """The columns in which `yes` suspends a person. A status column's name may have a prefix such as `account`."""
 _STATUS_PREFIX: Final = re.compile(r"^(?:is|account|user|employee|employment|konto)*")
 _STATUS_HINT: Final = re.compile(
     r"a[ck]tiv(?!it)|abled|status|suspen|(?<!b)locked|blocked|lockout|delet|terminat|archiv|expir|gesperrt|austritt"
     r"|accountcontrol|accountlock|leav(?:er|ing|edate)|left|(?:end|exit|last|leave)(?:date|day)|validuntil|employed"
+    r"|^(?:account|user)?state$|signinallowed|departure|separation|termdate|lastworking|contractend|validto"
 )
 """Parts of the name of a column that may say who has left."""
 _YES_OR_NO_WORDS: Final = {
@@ -109,18 +110,20 @@ def read_spreadsheet(
 
 
 def _status_columns(path: Path, names_by_index: Mapping[int, str]) -> dict[int, bool]:
-    """Return for each status column whether `yes` means active. Refuse a column that only looks like a status."""
-    columns = {}
+    """Return for each status column whether `yes` means active. Without one, refuse a column that looks like one."""
+    columns, unclear_names = {}, []
     for index, name in names_by_index.items():
         compact_name = csv_reader.column_key(name).replace("_", "")
         if (status_name := _STATUS_PREFIX.sub("", compact_name)) in (*ACTIVE_COLUMNS, *INACTIVE_COLUMNS):
             columns[index] = status_name in ACTIVE_COLUMNS
         elif _STATUS_HINT.search(compact_name):
-            raise Refused(
-                "config.malformed",
-                f"{path}: the column {name[:80]!r} may say who has left, but its meaning is unknown. "
-                "Delete it, and write yes or no in a column `active`",
-            )
+            unclear_names.append(name)
+    if unclear_names and not columns:
+        raise Refused(
+            "config.malformed",
+            f"{path}: the column {unclear_names[0][:80]!r} may say who has left, but its meaning is unknown. "
+            "Add a column `active` with yes or no for each person",
+        )
     return columns
 
 

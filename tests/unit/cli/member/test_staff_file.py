@@ -41,6 +41,7 @@ def test_ordinary_variations_give_the_same_people(tmp_path, text, encoding):
     [
         ("accountEnabled", "True", "False"),
         ("Account Disabled", "FALSE", "TRUE"),
+        ("Block credential", "False", "True"),
         ("is_active", "1", "0"),
         ("Employment status", "Active", "Terminated"),
         ("gesperrt", "", "x"),
@@ -56,11 +57,22 @@ def test_any_status_column_suspends_a_person(tmp_path, header, active_cells, ina
 
 @pytest.mark.parametrize(
     "header",
-    ["userAccountControl", "Termination date", "End Date", "accountExpires", "LockedOut", "Austritt"],
+    [
+        "userAccountControl",
+        "Termination date",
+        "End Date",
+        "accountExpires",
+        "LockedOut",
+        "State",
+        "Last working day",
+        "Austritt",
+    ],
 )
 def test_a_column_that_may_say_who_has_left_is_refused(tmp_path, header):
     with pytest.raises(Refused, match="may say who has left"):
-        read(tmp_path, f"login,active,{header}\nomar,yes,514\n".encode())
+        read(tmp_path, f"login,{header}\nomar,514\n".encode())
+    people = [StaffEntry("omar", active=False)]
+    assert read(tmp_path, f"login,active,{header}\nomar,no,514\n".encode()) == (people, [header])
 
 
 def test_unused_columns_are_reported(tmp_path):
