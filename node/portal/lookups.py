@@ -25,6 +25,8 @@ REMEMBERED_MAX: Final = 10_000
 UNSAVED_MAX: Final = 10_000
 """The number of lookups that wait in memory while the database is unavailable."""
 SAVE_TIMEOUT_S: Final = 15.0
+WAIT_S: Final = 5.0
+"""Requests wait for a write only until it has run this long."""
 OUTAGE_S: Final = 5.0
 """After a failure, the listener does not wait for the database again for this long."""
 
@@ -39,7 +41,8 @@ class LookupLog:
         self._calls = Bulkhead("log of lookups", "rpc.busy", timeout_s=SAVE_TIMEOUT_S)
         self._saved: BoundedCache[_LookupKey, bool] = BoundedCache(REMEMBERED_MAX)
         self._unsaved: dict[_LookupKey, StaffRead] = {}
-        self._saving = asyncio.Lock()
+        self._saving: asyncio.Task[None] | None = None
+        self._wait_until_s = 0.0
         self._retry_s = 0.0
 
     async def add(self, patients: Iterable[bytes], lookup: StaffRead, *, is_urgent: bool = False) -> None:
@@ -50,20 +53,25 @@ class LookupLog:
         period = lookup.time_ms // (DAY_MS if lookup.is_automated else PERSON_PERIOD_MS)
         lookup_keys = [(patient, lookup.reader, lookup.is_refused, period) for patient in patients]
         new_keys = [key for key in lookup_keys if key not in self._saved and key not in self._unsaved]
-        await self.flush()
-        if len(self._unsaved) < UNSAVED_MAX:
+        has_room = len(self._unsaved) < UNSAVED_MAX
+        if has_room:
             self._unsaved.update(dict.fromkeys(new_keys, lookup))
-            await self.flush()
-        elif new_keys and not is_urgent:
+        await self.flush(is_urgent=is_urgent)
+        if new_keys and not has_room and not is_urgent:
             raise Refused("rpc.busy", "the lookup cannot be logged, because the database does not answer")
 
-    async def flush(self) -> None:
-        """Try to store the entries that wait."""
-        if not self._unsaved:
+    async def flush(self, *, is_urgent: bool = False) -> None:
+        """Begin to store the entries that wait, and wait briefly for that unless the caller is urgent."""
+        if not self._unsaved or monotonic_s() < self._retry_s:
             return
-        async with self._saving:
-            if not (batch := dict(self._unsaved)) or monotonic_s() < self._retry_s:
-                return
+        if self._saving is None or self._saving.done():
+            self._saving, self._wait_until_s = asyncio.create_task(self._save_all()), monotonic_s() + WAIT_S
+        if not is_urgent:
+            await asyncio.wait([self._saving], timeout=max(self._wait_until_s - monotonic_s(), 0))
+
+    async def _save_all(self) -> None:
+        while batch := dict(self._unsaved):
+            self._wait_until_s = monotonic_s() + WAIT_S
             try:
                 await self._calls.run(self._save, [(key[0], lookup) for key, lookup in batch.items()])
             except Refused:

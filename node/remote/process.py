@@ -124,7 +124,11 @@ class _Member:
             methods_for_other_members(),
             metrics=self._metrics,
             on_broken=_report_damage,
-            portal_methods=methods_for_other_members(),
+            portal_methods={
+                name: method
+                for name, method in methods_for_other_members().items()
+                if name != "staff.access"  # Only a custodian's node asks for an employee's roles.
+            },
             requires_hybrid=config.node.require_hybrid_calls,
         )
         self._api.answer_own_call = self._calls.answer

@@ -11,6 +11,7 @@ turn. Each tries its `mailbox` for remote members, and then its observers.
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -76,6 +77,7 @@ class InstitutionCalls:
             CALL_FORMAT, peers, self._answer_peer, total_max=ANSWERED_AT_ONCE, per_peer_max=ASKED_AT_ONCE
         )
         self._pending_by_institution: Counter[bytes] = Counter()
+        self._stalled_peer: bytes | None = None
         self._last_peers: BoundedCache[bytes, bytes] = BoundedCache(MEMBERS_MAX)
         """The peer through which each member without a validator has last answered."""
         self.mailbox = Mailbox()
@@ -178,10 +180,16 @@ class InstitutionCalls:
             and (requesting_peer is None or (peer != requesting_peer and peer not in validator_keys))
         ]
         last_peer = self._last_peers.get(call.institution)
-        for peer in sorted(peers, key=lambda peer: peer != last_peer):
+        for peer in sorted(peers, key=lambda peer: (peer == self._stalled_peer, peer != last_peer)):
             is_validator = peer in validator_keys
             peer_call = CallAsk(UNSENT, call.institution, call.sealed, far=is_validator)
-            response = await self._forward(peer, peer_call, FAR_S if is_validator else ANSWER_S)
+            try:
+                response = await self._forward(peer, peer_call, FAR_S if is_validator else ANSWER_S)
+            except (
+                asyncio.CancelledError
+            ):  # The caller has stopped waiting, so the next search begins elsewhere.
+                self._stalled_peer = peer
+                raise
             if response is not None:
                 self._last_peers[call.institution] = peer
                 return response

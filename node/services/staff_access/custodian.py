@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from consilium.appkit.policy.access import DENIED, Access
+from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.policy.roles import ANY
 from consilium.client.rpc.institutions import InstitutionCaller
@@ -109,7 +110,10 @@ class ReleaseCheck:
         if last_answer == EVERYTHING and monotonic_s() - answered_s < FRESH_S:
             return EVERYTHING
         fallback = last_answer
-        if fallback is None and may_read_without_roles(self._ledger(), reader, key):
+        if fallback is None and (
+            may_read_without_roles(self._ledger(), reader, key)
+            or await self._employer.licence(reader) == Licence.VALID
+        ):
             fallback = EVERYTHING
         try:
             async with asyncio.timeout(NEEDED_ANSWER_S if fallback is None else OPTIONAL_ANSWER_S):

@@ -118,7 +118,7 @@ class Employer:
             return UNLIMITED
         return access_of(
             assignment,
-            await self._licence(practitioner),
+            await self.licence(practitioner),
             denies_unassigned=self._denies_unassigned,
             listed_roles=self._listed_roles.get(practitioner, ()),
         )
@@ -171,7 +171,7 @@ class Employer:
         return [
             login
             for login in await self._queries.run(without_roles)
-            if await self._licence(bytes.fromhex(login["practitioner"])) == Licence.NEVER
+            if await self.licence(bytes.fromhex(login["practitioner"])) == Licence.NEVER
         ]
 
     async def _load_or_recall(self, practitioner: bytes, key: bytes) -> tuple[Assignment, bool] | None:
@@ -196,7 +196,8 @@ class Employer:
             database, practitioner, key, ledger.time_ms, is_permanent=is_permanent
         )
 
-    async def _licence(self, practitioner: bytes) -> Licence:
+    async def licence(self, practitioner: bytes) -> Licence:
+        """Return the state of any practitioner's licences, including those from before the ledger's index."""
         is_indexed = licences.LICENCES.get(self._ledger().state, practitioner) is not None
         unindexed_ids = (
             [] if is_indexed else issued_licences(await self._issuances(practitioner), practitioner)

@@ -25,7 +25,7 @@ WAIT_MS: Final = 30 * DAY_MS
 does not identify a study.
 """
 UNREACHABLE_WARNING: Final = (
-    "Patients cannot fetch vouchers from this institution while it runs no validator. Collect its orders with "
+    "Patients cannot fetch vouchers from this institution while no validator reaches its node. Collect its orders with "
     "`consilium datasets earn --vouchers FILE`, and hand out the codes."
 )
 
@@ -41,12 +41,12 @@ class Terms(NamedTuple):
 async def warn_if_unreachable(session: Session) -> None:
     """Warn a provider whose patients cannot fetch their vouchers.
 
-    This is not an error, because the provider can hand out codes instead, or start a validator later.
+    This is not an error, because the provider can hand out codes instead, or start its node later.
     """
     try:
-        await PatientChannel.open(session, "datasets", session.identity)
+        await (await PatientChannel.open(session, "datasets", session.identity)).node.status()
     except Refused as refusal:
-        if refusal.code != "institutions.unreached":
+        if refusal.code != "rpc.unreachable":
             raise
         strict.note(UNREACHABLE_WARNING)
 

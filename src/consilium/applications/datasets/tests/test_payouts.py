@@ -165,6 +165,12 @@ async def test_each_step_of_a_sale_warns_a_provider_that_patients_cannot_reach(
         nodes = await discover(*arguments)
         return {member: node for member, node in nodes.items() if member != town.hospital.identity}
 
+    async def no_node(rpc: Any, institution: bytes) -> Any:
+        """Return a client whose calls no validator can deliver."""
+        return institutions.ProxyClient(
+            rpc, bytes(16), (await town.hospital.identity_of(institution)).encryption_key
+        )
+
     async def check_warning(step: Awaitable[Any]) -> Any:
         with strict.collect() as notes:
             result = await step
@@ -174,8 +180,9 @@ async def test_each_step_of_a_sale_warns_a_provider_that_patients_cannot_reach(
     async with market(3) as town:
         if not has_validator:
             monkeypatch.setattr(institutions, "discover", without_the_hospital)
+            monkeypatch.setattr(institutions, "node_of", no_node)
             fetch = client.earnings(town.people[0], town.hospital.identity)
-            assert await code_of(fetch) == "institutions.unreached"
+            assert await code_of(fetch) == "rpc.unreachable"
         order = await town.order(await check_warning(town.offer()))
         parcel = await check_warning(client.deliver(town.hospital, order.id, town.rows(), store=store))
         await client.accept(town.university, order.id, parcel.sealed)

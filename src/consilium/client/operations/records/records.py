@@ -812,7 +812,14 @@ async def _main_compartment(
     """
     for compartment_id in compartment_ids[:-1]:
         epoch_number, epoch = await current_epoch(session, compartment_id)
-        erasures = await session.state(tombstones.ERASED_COMPARTMENTS, compartment_id)
+        try:
+            erasures = await session.state(tombstones.ERASED_COMPARTMENTS, compartment_id)
+        except (
+            Refused
+        ) as refusal:  # A portal listener hides them from a writer who may not read the compartment.
+            if refusal.code != "portal.unauthorised":
+                raise
+            erasures = None
         if erasures is None or all(tombstone.epoch < epoch_number for tombstone in erasures.stones):
             return compartment_id, epoch_number, epoch
     return compartment_ids[-1], *await current_epoch(session, compartment_ids[-1])
