@@ -13,14 +13,18 @@ import pytest
 from consilium import sdk
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.cli.patient_lists import patients_in
+from consilium.client import patient_requests
 from consilium.client.operations.consent.consent import grant_provisions
 from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.epochs import begin_epoch
 from consilium.client.patient_calls import PatientChannel
+from consilium.client.rpc.patient_requests import NOTIFY_MEMBER, Accepted, MemberNotice
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.access.consent import PERMIT, Provision
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.conditions import Condition
+from consilium.contracts.records.records import PATIENTS
 from consilium.formats.fhir.letters import ADDRESSEE
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL
@@ -88,12 +92,10 @@ async def expect_state(doctor, path, state):
 
 
 @asynccontextmanager
-async def two_gateways(cluster, port, account):
+async def two_gateways(cluster, port, account, number=DOCTOR_NUMBER, names=("Dr Moss", "Dr Orr", "Dr Lee")):
     """Start both gateways. The practice treats Ada, and the hospital knows Dr Moss by his national number."""
     async with strict_gateway(cluster, PRACTICE) as receiving:
-        moss, colleague = [
-            await receiving.person(name, "clinician", licensed=True) for name in ("Dr Moss", "Dr Orr")
-        ]
+        moss, colleague = [await receiving.person(name, "clinician", licensed=True) for name in names[:2]]
         recipient = await receiving.service(scope="system/*.cruds")
         visit = {"resourceType": "Encounter", "status": "in-progress", "class": {"code": "AMB"}}
         visit |= {
@@ -101,12 +103,12 @@ async def two_gateways(cluster, port, account):
             "period": {"start": now(cluster).isoformat()},
         }
         await create(receiving, recipient, visit)
-        doctors = {"intake.doctors": [f"{DOCTOR_NUMBER}={moss.wallet.identity.hex()}"]}
+        doctors = {"intake.doctors": [f"{number}={moss.wallet.identity.hex()}"]}
         change_config(cluster.nodes[HOSPITAL].path / CONFIG_FILE, doctors, {})
         async with strict_gateway(cluster, HOSPITAL, mllp_port=str(port)) as sending:
             sender = await sending.service(scope="system/*.cruds")
             await create(sending, sender, visit)
-            lee = await sending.person("Dr Lee", "clinician", licensed=True)
+            lee = await sending.person(names[2], "clinician", licensed=True)
             yield SimpleNamespace(
                 sending=sending, sender=sender, lee=lee, recipient=recipient, moss=moss, colleague=colleague
             )
@@ -338,6 +340,37 @@ async def test_a_release_covers_a_letters_file_and_says_nothing_about_the_next_r
             )
             assert SENSITIVE_LINE in file.text or encoded(WHOLE_TEXT)["data"] in file.text
 
+            # Each correction of the file alone opens the addressee's acknowledged item again.
+            file_id = letter["content"][0]["attachment"]["url"].rpartition("/")[2]
+            for dose, needs_release in (("2.5", True), ("10", False)):
+                (arrival,) = await items_of(moss, "letter")
+                reply = await moss.post(
+                    f"/staff/inbox/{arrival['id']}/acknowledgement", {"version": arrival["version"]}
+                )
+                assert reply.status == 200, reply.text
+                await expect_items(moss, "letter", 0)
+                corrected_file = {"resourceType": "Binary", "id": file_id, "securityContext": subject}
+                corrected_file |= encoded(WHOLE_TEXT.replace("Ramipril 5", f"Ramipril {dose}"))
+                reply = await sides.sender.put(f"/fhir/Binary/{file_id}", corrected_file)
+                assert reply.status == 200, reply.text
+                (reopened,) = await expect_items(moss, "letter", 1)
+                assert (reopened["id"], reopened["parts"][0]["change"]) == (arrival["id"], "corrected")
+                if (
+                    needs_release
+                ):  # The first correction replaces the name that the transaction gave the file.
+                    await expect_items(lee, "withheld-letter", 1)
+                    await release_as_patient(ada, hospital, review["record"])
+                    await expect_items(lee, "withheld-letter", 0)
+
+                    async def version():
+                        return (await items_of(moss, "letter"))[0]["version"]
+
+                    await eventually(version, reopened["version"] + 1)
+                file = await LOCAL_POLL.poll(
+                    lambda: moss.get(f"/fhir/Binary/{file_id}"), lambda reply: reply.status == 200
+                )
+                assert f"Ramipril {dose}" in file.text or corrected_file["data"] in file.text
+
             # A large scan is stored apart from its Binary, and only its lack of a text withholds it.
             scan, headers = b"II*\0" + bytes(9 * 1024**2), {"X-Security-Context": subject["reference"]}
             upload = await sides.sender.post(
@@ -484,3 +517,105 @@ async def test_the_author_learns_of_an_unknown_addressee_and_of_a_withheld_reply
             assert arrival["parts"][0]["record"] == review["record"]
             reply = await lee.get(f"/fhir/DocumentReference/{review['record']}")
             assert reply.json["content"][0]["attachment"] == encoded("\n".join(OTHER_LINES))
+
+
+async def test_a_letters_item_does_not_depend_on_the_order_of_its_notices(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
+        ada = await claimed_session(cluster, port)
+        hospital, practice = cluster.session(HOSPITAL), cluster.session(PRACTICE).identity
+        async with two_gateways(cluster, port, ada.identity) as sides:
+
+            async def notify(kind, *record_ids):
+                notice = MemberNotice(kind, sides.moss.wallet.identity.hex(), list(record_ids))
+                await patient_requests.send(hospital, practice, NOTIFY_MEMBER, ada.identity, notice, Accepted)
+
+            async def changes():
+                parts = [item["parts"][0] for item in await items_of(sides.moss, "letter")]
+                return {part["record"]: part["change"] for part in parts}
+
+            # The letters name no addressee, so the test decides when their notices arrive.
+            document = {"resourceType": "DocumentReference", "status": "current"}
+            document |= {"subject": {"reference": f"Patient/{ada.identity.hex()}"}}
+            letters = [document | {"content": [{"attachment": encoded(line)}]} for line in LINES[:3]]
+            early_id, late_id, corrected_id = [
+                await create(sides.sending, sides.sender, letter) for letter in letters
+            ]
+            for letter_id, letter in zip((early_id, late_id), letters, strict=False):
+                superseded = letter | {"id": letter_id, "status": "superseded"}
+                reply = await sides.sender.put(f"/fhir/DocumentReference/{letter_id}", superseded)
+                assert reply.status == 200, reply.text
+            await expect_letters(sides.moss, ada.identity.hex(), LINES[2])
+
+            # The first notice is taken when the ledger already has the letter's next version.
+            await notify("letter", early_id)
+            await notify("letter-corrected", corrected_id)
+            await eventually(changes, {early_id: "", corrected_id: "corrected"})
+            await notify("letter-withdrawn", early_id, late_id)
+            await eventually(changes, {early_id: "withdrawn", corrected_id: "corrected"})
+            await notify("letter", early_id, late_id, corrected_id)
+            await eventually(
+                changes, {early_id: "withdrawn", late_id: "withdrawn", corrected_id: "corrected"}
+            )
+
+
+async def test_an_addressee_who_is_mapped_after_the_letter_arrived_can_get_a_release(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
+        ada = await claimed_session(cluster, port)
+        hospital = cluster.session(HOSPITAL).identity
+
+        async def states(doctor):
+            links = [item["link"] for item in await items_of(doctor, "withheld-letter")]
+            return [(await doctor.get(link.replace("#", "/staff"))).json.get("state") for link in links]
+
+        async with two_gateways(cluster, port, ada.identity) as sides:
+            await send_letter(cluster, port, "D1", addressee="555^Vale")
+            await eventually(lambda: states(sides.lee), ["unknown-addressee"])
+
+        # The gateway looks at a waiting letter once a day.
+        await cluster.pass_time(seconds=DAY_MS // 1_000 + 60)
+        async with two_gateways(cluster, port, ada.identity, "555", ("Dr Vale", "Dr Ng", "Dr Kim")) as sides:
+            await eventually(lambda: states(sides.lee), ["withheld"])
+            (item,) = await items_of(sides.lee, "withheld-letter")
+            await release_as_patient(ada, hospital, item["parts"][0]["record"])
+            await expect_items(sides.moss, "letter", 1)
+            await expect_letters(sides.moss, ada.identity.hex(), WHOLE_TEXT)
+
+
+async def test_a_sender_that_is_no_custodian_warns_that_the_patient_may_have_withheld_the_letter(
+    reserved_port,
+):
+    port = reserved_port()
+    async with LocalCluster(3, settings={"intake": {"screen_letters": True}}) as cluster:
+        ada = await claimed_session(cluster, port)
+        hospital = cluster.session(HOSPITAL).identity
+        others = {cluster.session(index).identity: cluster.clients[index] for index in range(3)}
+        del others[hospital]
+        async with two_gateways(cluster, port, ada.identity) as sides:
+            await send_letter(cluster, port, "D1")
+            (item,) = await expect_items(sides.lee, "withheld-letter", 1)
+            record_id = item["parts"][0]["record"]
+
+            async def outlook():
+                review = (await sides.lee.get(item["link"].replace("#", "/staff"))).json
+                return review["state"], review["is_uncertain"]
+
+            await release_as_patient(ada, hospital, record_id)
+            await eventually(outlook, ("released", False))
+            wallet, wallets = ada.wallet, []
+            for compartment in (await ada.state(PATIENTS, ada.identity)).compartments:
+                wallet, _ = await begin_epoch(
+                    ada,
+                    wallet,
+                    compartment,
+                    wallets.append,
+                    custodians=list(others),
+                    to=others,
+                )
+            ada = cluster.session(PRACTICE, wallet)
+            await cluster.wait_level()
+            await sdk.withholding.apply(
+                ada, await sdk.withholding.plan_records(ada, [bytes.fromhex(record_id)])
+            )
+            await eventually(outlook, ("released", True))

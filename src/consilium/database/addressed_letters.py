@@ -83,6 +83,7 @@ class AddressedLetter(msgspec.Struct, frozen=True):
         is_declined: Whether a release of this version has ended, so that the patient is not asked again.
         is_uncertain: Whether the patient has a denial whose conditions the institution cannot read.
         notified: The record about which the addressee was last told.
+        files_ms: When the newest of the files was written that the addressee could last read, or 0.
         wakeups: Counts the events that require a new look, so that one during a look is not missed.
     """
 
@@ -108,6 +109,7 @@ class AddressedLetter(msgspec.Struct, frozen=True):
     notified: bytes = b""
     wakeups: int = 0
     is_uncertain: bool = False
+    files_ms: int = 0
 
     @property
     def consent_ids(self) -> tuple[bytes, ...]:

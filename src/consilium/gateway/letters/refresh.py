@@ -31,7 +31,7 @@ from consilium.formats.fhir.values import parts, text
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.letters import copies, releases
-from consilium.gateway.letters.arrivals import NOTICE_KIND, WITHDRAWAL_KIND
+from consilium.gateway.letters.arrivals import CORRECTION_KIND, NOTICE_KIND, WITHDRAWAL_KIND
 from consilium.gateway.letters.collector import RECENT_MS
 from consilium.gateway.letters.own_letters import Doctors, read_letter
 from consilium.gateway.letters.withholdings import is_withheld, withholdings_of
@@ -67,6 +67,7 @@ class _Look(NamedTuple):
         unread_denial_ms: When the patient made the latest denial whose conditions the gateway could not read.
         withdrawn_ids: The records that the addressee could read, and that no longer hold.
         other_rows: The rows of its addressees whom the gateway can find, if this row is for the unknown ones.
+        is_corrected: Whether the addressee must be told that one of its files has changed.
     """
 
     letter: AddressedLetter
@@ -77,6 +78,7 @@ class _Look(NamedTuple):
     unread_denial_ms: int = 0
     withdrawn_ids: tuple[bytes, ...] = ()
     other_rows: Sequence[AddressedLetter] = ()
+    is_corrected: bool = False
 
 
 class Refresher:
@@ -169,9 +171,17 @@ class Refresher:
             state, readable_copy = "blocked" if sensitive_ids else "unshared", None
         readable_ids = [readable_copy.record] if readable_copy else []
         readable_ids += [line.record] if state in ("readable", "released") else []
+        files_ms = max((file.anchored_ms for file in lines[1:]), default=0)
+        # If he cannot read the corrected file, he is told now, and again when he can.
+        is_corrected = (
+            0 < letter.files_ms < files_ms
+            and line.record in (*letter.readable_ids, *readable_ids)
+            and await self._has_corrected_file(letter, line, record, letter.files_ms)
+        )
         letter = replace(
             letter,
             state=state,
+            files_ms=files_ms if line.record in readable_ids else letter.files_ms,
             addressee_name=_names_of(self._links_to(letter, record)[:1]),
             is_uncertain=bool(withholdings.unread_ms),
             releases=tuple(granted.used_ids[-EARLIER_RELEASES_MAX:]),
@@ -183,7 +193,8 @@ class Refresher:
             and offer.consent_ids[0] in granted.used_ids,
         )
         title, author = copies.title_of(resource), await self._author(resource)
-        return _Look(letter, _version_of(lines), title, author, bool(sensitive_ids), withholdings.unread_ms)
+        look = _Look(letter, _version_of(lines), title, author, bool(sensitive_ids), withholdings.unread_ms)
+        return look._replace(is_corrected=is_corrected)
 
     async def _look_without_addressee(
         self, letter: AddressedLetter, line: RecordLine, record: OwnRecord, has_copy: bool
@@ -284,7 +295,9 @@ class Refresher:
                 and source is not None
                 and copies.has_same_content(source.resource, original.resource)
                 and original.resource.get("status") != "superseded"
-                and not await self._has_corrected_file(letter, history[-1], original, copy_history[0])
+                and not await self._has_corrected_file(
+                    letter, history[-1], original, copy_history[0].anchored_ms
+                )
             )
             if copy.resource.get("status") == "current" and not is_valid:
                 patch["status"] = "superseded"
@@ -296,14 +309,14 @@ class Refresher:
         return valid_line
 
     async def _has_corrected_file(
-        self, letter: AddressedLetter, line: RecordLine, original: OwnRecord, copy_line: RecordLine
+        self, letter: AddressedLetter, line: RecordLine, original: OwnRecord, since_ms: int
     ) -> bool:
-        """Return whether a file has changed since a copy was made. That gives its letter no new version."""
+        """Return whether a file has changed since a time. That gives its letter no new version."""
         session = self._session
         lines, _ = await releases.parts_of(session, letter.patient, line, original, is_general=True)
-        newer_ids = [file.record for file in lines[1:] if file.anchored_ms > copy_line.anchored_ms]
+        newer_ids = [file.record for file in lines[1:] if file.anchored_ms > since_ms]
         for history in await versions_of(session, letter.patient, newer_ids) if newer_ids else ():
-            earlier_lines = [file for file in history if file.anchored_ms <= copy_line.anchored_ms]
+            earlier_lines = [file for file in history if file.anchored_ms <= since_ms]
             earlier = await read_letter(session, earlier_lines[-1].record) if earlier_lines else None
             newest = await read_letter(session, history[-1].record)
             if not (earlier and newest and copies.has_same_content(earlier.resource, newest.resource)):
@@ -325,11 +338,11 @@ class Refresher:
             for row in look.other_rows:
                 if addressed_letters.current(transaction, row) is None:
                     addressed_letters.wake(transaction, row)
-            if look.withdrawn_ids:
-                notice = Notice(
-                    letter.member, WITHDRAWAL_KIND, letter.patient, letter.addressee, look.withdrawn_ids
-                )
-                member_notices.send(transaction, notice, now_ms)
+            corrected_ids = (letter.record,) if look.is_corrected else ()
+            for kind, record_ids in ((WITHDRAWAL_KIND, look.withdrawn_ids), (CORRECTION_KIND, corrected_ids)):
+                if record_ids:
+                    notice = Notice(letter.member, kind, letter.patient, letter.addressee, record_ids)
+                    member_notices.send(transaction, notice, now_ms)
             is_news = _tell_sender(transaction, look, now_ms)
             if letter.is_referral and (stored.state, stored.readable_ids) != (
                 letter.state,
