@@ -51,6 +51,36 @@ def test_a_slice_has_its_position_and_sides():
     assert (sagittal.entry.position, sagittal.entry.orientation) == (-5, "PF")
 
 
+AXIAL, TILTED, MIRRORED = [1, 0, 0, 0, 1, 0], [0.96, 0.28, 0, -0.28, 0.96, 0], [-1, 0, 0, 0, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("shared", "frames", "expected"),
+    [
+        ((AXIAL, "R"), [None, None], ("LP", "R")),
+        (None, [(AXIAL, "L"), (TILTED, "L")], ("LP", "L")),
+        (None, [(AXIAL, "L"), (MIRRORED, "R")], ("", "")),
+        (None, [(AXIAL, "L"), None], ("", "")),
+    ],
+)
+def test_an_enhanced_image_has_the_sides_on_which_its_frames_agree(shared, frames, expected):
+    def groups_of(sides):
+        groups, plane, anatomy = Dataset(), Dataset(), Dataset()
+        if sides:
+            plane.ImageOrientationPatient, anatomy.FrameLaterality = sides
+            groups.PlaneOrientationSequence, groups.FrameAnatomySequence = [plane], [anatomy]
+        return groups
+
+    file = image(
+        NumberOfFrames=2,
+        PixelData=bytes(2 * 64 * 64 * 2),
+        SharedFunctionalGroupsSequence=[groups_of(shared)],
+        PerFrameFunctionalGroupsSequence=list(map(groups_of, frames)),
+    )
+    entry = read(file).entry
+    assert (entry.orientation, entry.laterality) == expected
+
+
 def test_a_large_sequence_of_a_stated_length_stays_a_sequence():
     groups = Dataset()
     groups.add_new(0x00211001, "OB", bytes(6_000))
