@@ -7,6 +7,7 @@ from decimal import Decimal
 
 import pytest
 
+from consilium.formats.file_types import has_markup
 from tests.support.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, FLAGS, LISTS, NOW_MS, RESULTS
 from tests.web.clinical_charts import build, chart, texts
 
@@ -608,9 +609,14 @@ def test_attachments_include_referenced_files_and_narrative(describe):
         (r"{\rtf1 No {\strike fracture} Größe}", "application/rtf"),
         (r"Final: {\rtf1 fracture}", "application/rtf"),
         ("<p>No <s>fracture</s></p>", "text/html; charset=utf-8"),
+        ("<b>No</b> fracture", "text/html; charset=utf-8"),
+        ("<TABLE border=1><tr><td>fracture</TABLE>", "text/html; charset=utf-8"),
+        ('Final: <span class="x">fracture</span>', "text/html; charset=utf-8"),
+        ("No fracture<br/>No mass", "text/html; charset=utf-8"),
     ],
 )
 def test_markup_in_a_text_field_is_shown_as_a_file(describe, markup, content_type):
+    assert has_markup(markup)
     result = {"resourceType": "Observation", "status": "final", "code": {"text": "Report"}}
     entries = describe(
         result | {"valueString": markup},
@@ -627,6 +633,19 @@ def test_markup_in_a_text_field_is_shown_as_a_file(describe, markup, content_typ
             True,
         )
         assert "fracture" in base64.b64decode(file["data"]).decode("ascii")
+
+
+def test_angle_brackets_in_a_result_stay_text(describe):
+    texts = ["<5", "a<b", "<normal>", "<normal>x</normal>", "a<b and c>d", "</b> <b>", "<b>x</i>"]
+    result = {"resourceType": "Observation", "status": "final", "code": {"text": "Report"}}
+    *entries, fragment = describe(
+        *(result | {"valueString": text} for text in (*texts, "<b>K</b> <normal>\na<b"))
+    )["entries"]
+    assert [(entry["value"], entry["attachments"]) for entry in entries] == [(text, []) for text in texts]
+    assert not any(map(has_markup, texts))
+    assert base64.b64decode(fragment["attachments"][0]["data"]).decode() == (
+        '<div style="white-space: pre-line"><b>K</b> &lt;normal>\na&lt;b</div>'
+    )
 
 
 def test_a_report_belongs_to_a_study_by_its_accession_number_and_not_by_the_study_id(describe):

@@ -28,6 +28,13 @@ _SIGNATURES: Final = {
     PDF: rb"(?s:.*)%PDF-",
 }
 _ENDINGS: Final = {PDF: b"%%EOF", RTF: b"}", "image/png": b"IEND", "image/jpeg": b"\xff\xd9"}
+_HTML_TAG: Final = re.compile(
+    r"<(/?)(a|b|big|blockquote|body|br|caption|center|code|col|colgroup|dd|del|div|dl|dt|em|font|h[1-6]|head|hr|html|i|img"
+    r"|ins|li|mark|meta|ol|p|pre|s|small|span|strike|strong|style|sub|sup|table|tbody|td|tfoot|th|thead|tr|tt|u|ul)"
+    r"(?:\s+[\w:-]+\s*=[^<>]*|\s*/?)>",
+    re.IGNORECASE | re.ASCII,
+)
+"""`web/clinical/markup.ts` has the same pattern."""
 _ENCODED_FILE: Final = re.compile(r"[A-Za-z0-9+/\r\n]{40,}=*\s*")
 _BASE64_START: Final = re.compile(r"(?:[A-Za-z0-9+/]{4}){2,4}")
 
@@ -40,7 +47,20 @@ def media_type_of(content: bytes) -> str:
 
 def has_markup(text: str) -> bool:
     """Return whether a text field holds RTF or HTML."""
-    return RTF_START in text or media_type_of(text[:HEAD_BYTES].encode(errors="replace")) == HTML
+    head = text[:HEAD_BYTES].encode(errors="replace")
+    return RTF_START in text or media_type_of(head) == HTML or has_html_fragment(text)
+
+
+def has_html_fragment(text: str) -> bool:
+    """Return whether a text has `<br>`, or a known tag that is closed later. `a<b` and `<normal>` are plain text."""
+    opened_names = set()
+    for tag in _HTML_TAG.finditer(text):
+        is_closing, name = bool(tag[1]), tag[2].lower()
+        if name == "br" or (is_closing and name in opened_names):
+            return True
+        if not is_closing:
+            opened_names.add(name)
+    return False
 
 
 def without_markup(text: str) -> str:

@@ -116,9 +116,9 @@ def is_plain(text: str) -> bool:
 
 def plain_text(text: str) -> str:
     """Return a text field without its RTF or HTML markup. It stays as it is if that could change its meaning."""
-    if is_plain(text) or file_types.decoded_file(text):
+    if not (_is_markup(text) or file_types.has_markup(text)):
         return text
-    file_text = read_text(text)
+    file_text = _checked(read_markup(text)) if is_plain(text) else read_text(text)
     if file_text.unread or file_text.images:
         return text
     if file_types.RTF_START in text:

@@ -448,6 +448,13 @@ def test_a_file_is_read_again_after_a_timeout(monkeypatch):
         ("<p>Status <input value='HIV positive'></p>", None),
         ("<p><s>5</s> 2 mg</p>", None),
         ("PHA+CEFOTAXIME+GENT", None),
+        ("<b>No</b> growth", "No growth"),
+        ("Count: 10<sup>5</sup> CFU<br>E. coli", "Count: 10^5 CFU\nE. coli"),
+        ("Give <s>5</s> 2 mg", None),
+        ("<b>Potassium</b> <normal>", None),
+        ("<5", None),
+        ("a<b", None),
+        ("<normal>", None),
     ],
 )
 def test_markup_goes_only_if_the_meaning_stays(source, expected):
