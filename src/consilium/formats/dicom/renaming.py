@@ -16,6 +16,8 @@ from consilium.formats.dicom.layout import EXPLICIT_BIG_ENDIAN
 
 DEFLATED: Final = "1.2.840.10008.1.2.1.99"
 INFLATED_BYTES_MAX: Final = 64 * 1024 * 1024
+COPIED_BYTES_MIN: Final = 6
+"""A shorter value could occur in a private attribute by chance."""
 _IMPLICIT: Final = "1.2.840.10008.1.2"
 _PREAMBLE_BYTES: Final = 132
 _HEADER_BYTES: Final = 8
@@ -40,14 +42,11 @@ def patient_patches(beginning: bytes, syntax: str, patient_id: str) -> list[Patc
     try:
         start = _find_group(beginning, _PREAMBLE_BYTES, 3, "")
         if syntax != DEFLATED:
-            return [_patch(beginning, start, syntax, patient_id), *_earlier_values(beginning, start, syntax)]
+            return _patches(beginning, start, syntax, patient_id)
         inflated = bytearray(
             zlib.decompressobj(-zlib.MAX_WBITS).decompress(beginning[start:], INFLATED_BYTES_MAX)
         )
-        patches = [
-            _patch(bytes(inflated), 0, syntax, patient_id),
-            *_earlier_values(bytes(inflated), 0, syntax),
-        ]
+        patches = _patches(bytes(inflated), 0, syntax, patient_id)
     except (struct.error, zlib.error) as error:
         raise ValueError("its attributes cannot be followed") from error
     for offset, replacement in patches:
@@ -61,6 +60,34 @@ def patient_patches(beginning: bytes, syntax: str, patient_id: str) -> list[Patc
     return [(start, deflated.ljust(len(beginning) - start, b"\0")), *copy_patches]
 
 
+def _patches(content: bytes, position: int, syntax: str, patient_id: str) -> list[Patch]:
+    start, replacement = _patch(content, position, syntax, patient_id)
+    patient_group = content[start : start + len(replacement)]
+    return [
+        (start, replacement),
+        *_earlier_values(content, position, syntax),
+        *_private_copies(content, position, syntax, patient_group),
+    ]
+
+
+def _private_copies(content: bytes, position: int, syntax: str, patient_group: bytes) -> Iterator[Patch]:
+    """Blank the copies of the patient's details that a device has put into private attributes."""
+    spans = _identifying_spans(patient_group, 0, len(patient_group), syntax)
+    values = {patient_group[start : start + size_bytes].strip(b" \0^") for start, size_bytes in spans}
+    texts = sorted((value for value in values if len(value) >= COPIED_BYTES_MIN), key=len, reverse=True)
+    copy_pattern = re.compile(b"|".join(map(re.escape, texts)))
+    order = ">" if syntax == EXPLICIT_BIG_ENDIAN else "<"
+    while texts and position + _HEADER_BYTES <= len(content):
+        (group,) = struct.unpack_from(f"{order}H", content, position)
+        try:
+            end = _find_group(content, position, group + 1, syntax)
+        except struct.error:
+            end = len(content)
+        for copy in copy_pattern.finditer(content, position, end) if group % 2 else ():
+            yield copy.start(), b" " * len(copy[0])
+        position = end
+
+
 def _earlier_values(content: bytes, position: int, syntax: str) -> Iterator[Patch]:
     """Blank the patient's details that an archive has kept in the Original Attributes Sequence."""
     try:
@@ -71,6 +98,12 @@ def _earlier_values(content: bytes, position: int, syntax: str) -> Iterator[Patc
         end = _find_group(content, start, _HISTORY_GROUP + 1, syntax)
     except struct.error:
         end = len(content)
+    for offset, size_bytes in _identifying_spans(content, start, end, syntax):
+        yield offset, b" " * size_bytes
+
+
+def _identifying_spans(content: bytes, start: int, end: int, syntax: str) -> Iterator[tuple[int, int]]:
+    """Yield the offset and the size of each value in _IDENTIFYING."""
     order = ">" if syntax == EXPLICIT_BIG_ENDIAN else "<"
     tags = b"|".join(
         re.escape(struct.pack(f"{order}HH", _PATIENT_GROUP, element)) for element in _IDENTIFYING
@@ -78,7 +111,7 @@ def _earlier_values(content: bytes, position: int, syntax: str) -> Iterator[Patc
     length = rb"(..)\0\0" if syntax == _IMPLICIT else rb"(?:PN|LO|DA|SH)(..)"
     for attribute in re.compile(rb"(?:%b)%b" % (tags, length), re.DOTALL).finditer(content, start, end):
         (size_bytes,) = struct.unpack(f"{order}H", attribute[1])
-        yield attribute.end(), b" " * min(size_bytes, end - attribute.end())
+        yield attribute.end(), min(size_bytes, end - attribute.end())
 
 
 def _patch(content: bytes, position: int, syntax: str, patient_id: str) -> Patch:

@@ -79,3 +79,27 @@ def test_an_archives_earlier_values_lose_the_patient_too(syntax):
             file[offset : offset + len(replacement)] = replacement
     (kept,) = pydicom.dcmread(io.BytesIO(file)).OriginalAttributesSequence[0].ModifiedAttributesSequence
     assert (kept.PatientName, kept.PatientID, kept.StudyID) == ("", "", "7")
+
+
+@pytest.mark.parametrize("syntax", SYNTAXES)
+def test_private_attributes_lose_their_copies_of_the_patient(syntax):
+    dataset = pydicom.dcmread(io.BytesIO(file_in(syntax, "Udall^Nora")))
+    dataset.PatientID = dataset.AccessionNumber = "4711081"
+    for group in (0x0009, 0x0029):
+        dataset.private_block(group, "ACME", create=True).add_new(1, "LO", "for Udall^Nora, 4711081; 120 kV")
+    dataset.save_as(file := io.BytesIO())
+    renamed = bytearray(original := file.getvalue())
+    for offset, replacement in patient_patches(original, syntax, ACCOUNT):
+        if offset < len(original):
+            renamed[offset : offset + len(replacement)] = replacement
+    after = pydicom.dcmread(io.BytesIO(renamed))
+    for group in (0x0009, 0x0029):
+        value = after[group, 0x1001].value
+        assert (value.decode() if isinstance(value, bytes) else value).split() == [
+            "for",
+            ",",
+            ";",
+            "120",
+            "kV",
+        ]
+    assert after.AccessionNumber == "4711081"
