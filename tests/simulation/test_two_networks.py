@@ -15,8 +15,8 @@ from tests.support.suites import PROJECT
 
 
 def runs_networks(test):
-    marks = pytest.mark
-    for mark in (marks.integration, marks.extended, marks.timeout(1_200), marks.xdist_group("two networks")):
+    tier_marks = (pytest.mark.integration, pytest.mark.extended)
+    for mark in (*tier_marks, pytest.mark.timeout(1_200), pytest.mark.xdist_group("two networks")):
         test = mark(test)
     return test
 

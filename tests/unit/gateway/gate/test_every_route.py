@@ -118,6 +118,7 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             elif not is_application:
                 allowed.add(f"{route.method} {template}")
         assert allowed == {
+            "DELETE /staff/sharing/{patient}/letters/{letter}",
             "GET /apps/permissions",
             "GET /fhir/$lists",
             "GET /fhir/Patient/$ihe-pix",
@@ -133,6 +134,7 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             "GET /staff/people",
             "GET /staff/review/access",
             "GET /staff/sharing/{patient}",
+            "GET /staff/sharing/{patient}/letters",
             "GET /staff/unfinished",
             "POST /fhir/Patient/$ihe-pix",
             "POST /fhir/Patient/$match",
@@ -144,6 +146,7 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             "POST /staff/patients/_search",
             "POST /staff/sharing/{patient}/answers",
             "POST /staff/sharing/{patient}/choice",
+            "PUT /staff/sharing/{patient}/letters/{letter}",
         }
         assert not await is_refused("GET", "/fhir/Patient?name:contains=ada&_count=5")
         assert not await is_refused("GET", f"/fhir/Practitioner/{clerk.identity.hex()}")
