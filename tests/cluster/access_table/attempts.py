@@ -698,7 +698,9 @@ async def ask_what_was_kept(hospital, actor, patient):
         return False
     # The SDK asks only about the session's own account, but the node must refuse other signers too.
     answers = await patient_data._collect(actor.session, "retained", RetainedData, patient=patient.identity)
-    for refusal in answers.errors.values():
+    if refusal := answers.errors.get(
+        hospital.institution.identity
+    ):  # The members without nodes cannot answer.
         raise refusal
     return bool(answers.items)
 
