@@ -57,7 +57,7 @@ EXTREMES = (
     ),
 )
 _TOKEN = re.compile(rb"[\w.+-]+")
-_ELEMENT = re.compile(rb"<\w[^<>]*/>|\w+=\"[^\"]*\"|[^~]*~|\{[^{}]*\}")
+_ELEMENT = re.compile(rb"<\w[^<>]*/>|\w{1,99}=\"[^\"]*\"|[^~]{0,300}~|\{[^{}]*\}")
 
 
 def read_cda(content):
