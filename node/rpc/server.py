@@ -17,7 +17,7 @@ import hmac
 import ipaddress
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import nullcontext
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -38,6 +38,7 @@ from consilium.node.rpc.dispatch import (
 )
 from consilium.node.rpc.jsonrpc import refusal_response
 from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.openrpc import OPENRPC_PATH, openrpc_document
 from consilium.node.rpc.outdated_clients import is_unversioned_package
 from consilium.node.rpc.streams import Route
 from consilium.node.rpc.subscriptions import (
@@ -106,7 +107,8 @@ class RpcServer:
         self._requires_remote_token = requires_remote_token
         self._serves_metrics = serves_metrics
         self._api = api
-        self._streams = streams
+        self._streams = (*streams, Route("GET", OPENRPC_PATH, self._openrpc, is_public=True))
+        self._encoded_openrpc = cache(lambda: encode_json(openrpc_document(methods)))
         self._section = section
         self._refuses_outdated = refuses_outdated
         self._token = token.encode()
@@ -429,6 +431,10 @@ class RpcServer:
         healthy, reason = self._api.healthy()
         body = msgspec.json.encode({"healthy": healthy, "reason": reason})
         return web.Response(status=200 if healthy else 503, body=body, content_type="application/json")
+
+    async def _openrpc(self, request: web.Request) -> web.StreamResponse:
+        document = await asyncio.to_thread(self._encoded_openrpc)
+        return web.Response(body=document, content_type="application/json")
 
     async def _exposition(self, request: web.Request) -> web.StreamResponse:
         return web.Response(body=self._metrics.exposition(), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE})

@@ -49,6 +49,7 @@ COVERED_METHODS = frozenset((*QUERIES, *OWN_TRANSACTIONS, *BY_SCHEMA, *FOR_MEMBE
 
 ROUTES = {
     "/rpc": "/rpc",
+    "/openrpc.json": "/openrpc.json",
     "/livez": "/livez",
     "/healthz": "/healthz",
     "/metrics": "/metrics",

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Sequence
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final, cast
 
+import msgspec
 from rich.json import JSON
 
 from consilium.appkit.cli import options
@@ -41,17 +42,22 @@ from consilium.client.operations.identity import identity
 from consilium.client.operations.records import epochs, records
 from consilium.client.session import RefusedByLedger, Session
 from consilium.client.wallet import Wallet
-from consilium.client.wallet.did import did_of_encryption_key
+from consilium.client.wallet.did import did_of_encryption_key, did_of_signing_key
 from consilium.client.wallet.pseudonyms import Pseudonym, discover, institutions_of, pseudonym
 from consilium.client.wallet.recovery_words import Restored, restore as recover, words_of
 from consilium.config.layout import wallet_path
 from consilium.config.wallet_passphrase import is_external
 from consilium.contracts.kernel.classes import NAMES
+from consilium.contracts.people.identity import EnrolledKind
+from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.rotation import Replacement, replace_keys
+from consilium.runtime.edited_files import read_edited
 from consilium.runtime.files import SECRET_MODE, write_atomically
 from consilium.runtime.hardening import NEW_VARIABLE
+
+REQUEST_BYTES_MAX: Final = 4_096
 
 app = group()
 
@@ -110,20 +116,40 @@ def show(
     return Answer(json_output, sheet(str(file), rows))
 
 
-def _open_wallet_to_enrol(
-    wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None
-) -> Wallet:
-    return open_wallet(wallet_file, passphrase_file)
+def _read_newcomer(
+    wallet_file: Annotated[Path | None, variant(options.Wallet, "The newcomer's wallet.")] = None,
+    request: Annotated[
+        Path | None,
+        option(
+            "--request FILE",
+            "Instead of --wallet, a JSON file with the newcomer's `key`, `encryption_key` and `proof`.",
+        ),
+    ] = None,
+    passphrase_file: options.PassphraseFile = None,
+) -> Wallet | dict[str, str]:
+    if wallet_file is not None and request is None:
+        return open_wallet(wallet_file, passphrase_file)
+    if request is None or wallet_file is not None:
+        raise Refused("cli.bad_value", "give either --wallet or --request")
+    request_json = read_edited(request, REQUEST_BYTES_MAX)
+    refuse_repeated(request_json, str(request))
+    try:
+        return msgspec.json.decode(request_json, type=dict[str, str])
+    except msgspec.DecodeError as error:
+        raise Refused("codec.malformed", f"{request} is not a request for enrolment: {error}") from None
 
 
 @app.command(
     "enrol",
-    epilog=example("consilium keys enrol --node demo/node-1 --wallet dr-lee.wallet --role practitioner"),
+    epilog=example(
+        "consilium keys enrol --node demo/node-1 --wallet dr-lee.wallet --role practitioner",
+        "consilium keys enrol --node demo/node-1 --request request.json --role application",
+    ),
 )
 @signed(by=institution)
 async def enrol(
     session: Session,
-    newcomer: Annotated[Wallet, Made(_open_wallet_to_enrol)],
+    newcomer: Annotated[Wallet | dict[str, str], Made(_read_newcomer)],
     role: Annotated[Role, option("--role", "patient, practitioner or application.")],
     name: Annotated[
         str, option("--name NAME", "The practitioner's name as patients see it (see `consilium staff name`).")
@@ -139,12 +165,17 @@ async def enrol(
             "contract.founding_only",
             "institutions cannot be enrolled with this command: they are created in the genesis",
         )
-    identity_hex = (await records.enrol(session, role.value, newcomer)).hex()  # type: ignore[arg-type]
+    kind = cast(EnrolledKind, role.value)
+    if isinstance(newcomer, Wallet):
+        newcomer_id, did = await records.enrol(session, kind, newcomer), newcomer.did
+    else:
+        newcomer_id = await records.enrol_signed(session, newcomer, kind)
+        did = did_of_signing_key(bytes.fromhex(newcomer["key"]))
     if name:
-        await asyncio.to_thread(note_name, chosen, newcomer.identity, name)
+        await asyncio.to_thread(note_name, chosen, newcomer_id, name)
     return Answer(
-        {"identity": identity_hex, "did": newcomer.did, "role": role.value},
-        f"{role.value} {identity_hex} is enrolled",
+        {"identity": newcomer_id.hex(), "did": did, "role": role.value},
+        f"{role.value} {newcomer_id.hex()} is enrolled",
     )
 
 

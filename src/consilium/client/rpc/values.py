@@ -8,7 +8,7 @@ clients ignore unknown fields.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self, TypeVar
 
@@ -445,3 +445,10 @@ def from_json_value(json_value: object, target_type: type[_T]) -> _T:
 def json_schema(struct_type: type[Any]) -> dict[str, Any]:
     """Return the JSON Schema (2020-12) of a Struct."""
     return msgspec.json.schema(struct_type, schema_hook=_schema_hook)
+
+
+def json_schemas(
+    types: Sequence[Any], reference_template: str
+) -> tuple[Sequence[dict[str, Any]], dict[str, Any]]:
+    """Return the JSON Schemas (2020-12) of several types, and by name the definitions to which they refer."""
+    return msgspec.json.schema_components(types, schema_hook=_schema_hook, ref_template=reference_template)
