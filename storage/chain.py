@@ -93,6 +93,7 @@ class ChainStore:
             raise
         self._lowest_unpruned = pruning.lowest_kept(store)
         self._base = pruning.base_of(store)
+        self._events_fetched = int.from_bytes(store.get(schema.EVENTS_FETCHED) or b"", "big")
         self._kinds_indexed_below = kind_index.indexed_below(store)
         self._last_event = Place(self._tip.height, EVENT_INDEX_LAST)
         """A position that no event follows."""
@@ -170,6 +171,11 @@ class ChainStore:
             self._kinds_indexed_below = mark
         return True
 
+    def add_old_events(self, writes: Sequence[Write], last_height: int) -> None:
+        """Store the events from above `events_fetched` up to `last_height`. This may overlap with `commit`."""
+        self._store.write([*writes, (schema.EVENTS_FETCHED, last_height.to_bytes(8, "big"))], sync=False)
+        self._events_fetched = last_height
+
     def prune(self, keep_blocks: int, heights_max: int = pruning.PRUNE_HEIGHTS_MAX) -> int:
         """Prune the payload of heights more than `keep_blocks` below the tip and outside the replay window.
 
@@ -202,9 +208,19 @@ class ChainStore:
     def base(self) -> int:
         """The height of this store's base snapshot, or 0 for genesis.
 
-        Only headers and state are known up to that height.
+        Only headers and state are known up to that height, and events once peers have supplied them.
         """
         return self._base
+
+    @property
+    def events_fetched(self) -> int:
+        """The height up to which peers have supplied the events that precede `base`."""
+        return self._events_fetched
+
+    @property
+    def events_base(self) -> int:
+        """The height after which this store has every event, or 0 if it has all of them."""
+        return self._base if self._events_fetched < self._base else 0
 
     @property
     def tip(self) -> Tip:
@@ -371,7 +387,7 @@ class ChainStore:
     def events(self, after: Place, limit: int) -> list[tuple[Place, Event]]:
         """Return the events after a cursor, in order. `Place(height, -1)` precedes every event of that height.
 
-        Raises Refused `chain.before_snapshot` if the range includes events up to `base`, which this store lacks.
+        Raises Refused `chain.before_snapshot` if the range includes events up to `events_base`, which this store lacks.
         """
         self._check_after_base(after)
         return self._up_to_tip(read_events(self._store, after, limit))
@@ -447,7 +463,7 @@ class ChainStore:
         return raw
 
     def _check_after_base(self, after: Place) -> None:
-        if self._base and after < Place(self._base, EVENT_INDEX_LAST):
+        if self.events_base and after < Place(self._base, EVENT_INDEX_LAST):
             raise Refused("chain.before_snapshot", f"events are kept after height {self._base}")
 
     def snapshot(self) -> StateSnapshot:

@@ -26,11 +26,15 @@ def indexed_below(store: KeyValueReader) -> int:
 
 def height_writes(height: int, events: Iterable[Event]) -> list[Write]:
     """Return the writes that add the next height to the index."""
+    return [*index_writes(height, events), (schema.KINDS_INDEXED, (height + 1).to_bytes(8, "big"))]
+
+
+def index_writes(height: int, events: Iterable[Event]) -> list[Write]:
+    """Return the index rows of a height, without moving the mark."""
     indexes_by_kind: defaultdict[tuple[str, bool], list[int]] = defaultdict(list)
     for index, event in enumerate(events):
         indexes_by_kind[event.kind, len(event.subjects) == 1].append(index)
-    rows: list[Write] = [
+    return [
         (schema.at_height(schema.kind_prefix(*kind), height), struct.pack(f">{len(indexes)}I", *indexes))
         for kind, indexes in indexes_by_kind.items()
     ]
-    return [*rows, (schema.KINDS_INDEXED, (height + 1).to_bytes(8, "big"))]

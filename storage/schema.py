@@ -30,6 +30,7 @@ LOWEST: Final = (
     b"P"  # -> height:u64: the lowest unpruned height; absent if nothing is pruned (storage.pruning)
 )
 BASE: Final = b"g"  # -> height:u64 of the store's base snapshot; absent if the store started at genesis
+EVENTS_FETCHED: Final = b"&"  # -> height:u64 up to which peers have supplied the events that precede BASE
 BLOCK: Final = b"b"  # height:u64 -> ledger.block.Block
 BATCH: Final = b"B"  # height:u64 + place in the block:u16 -> ledger.batch.Batch, as it was signed
 BATCH_PLACE: Final = b"d"  # batch digest:32 -> height:u64 + place:u16

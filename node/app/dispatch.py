@@ -36,6 +36,11 @@ from consilium.node.membership.recovery_peers import (
 from consilium.node.peers.messages import LIMITS as KERNEL_LIMITS, Kind, Tip
 from consilium.node.recovery.coordinator import CAPABILITY as RECOVERS
 from consilium.node.rpc.status import PRUNES
+from consilium.node.services.event_history import (
+    CAPABILITY as EVENTS,
+    KINDS as EVENT_KINDS,
+    LIMITS as EVENT_LIMITS,
+)
 from consilium.node.services.private_data.forwarding import CAPABILITY as LETTERS, KINDS as LETTER_KINDS
 from consilium.node.services.private_data.peer_messages import LIMITS as LETTER_LIMITS
 from consilium.node.services.private_data.repair import CAPABILITY as COPIES, KINDS as COPY_KINDS
@@ -55,6 +60,7 @@ LIMITS: Final[dict[int, int]] = (
     | OPERATOR_LIMITS
     | ADDRESS_LIMITS
     | MOVE_LIMITS
+    | EVENT_LIMITS
 )
 """The size limit in bytes of every message kind. The mesh rejects unlisted kinds."""
 RECONNECT_MAX_S: Final = 1.0
@@ -86,7 +92,7 @@ def build_mesh(
         handler=handler,
         policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
         about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS} {COPIES} "
-        f"{HYBRID} {OPERATORS} {ADDRESSES} {MOVES} {LISTINGS} {HEADERS}{pruning}",
+        f"{HYBRID} {OPERATORS} {ADDRESSES} {MOVES} {EVENTS} {LISTINGS} {HEADERS}{pruning}",
     )
 
 
@@ -127,6 +133,9 @@ async def dispatch(
     elif message_kind == Kind.MOVES:
         with failing_parts.isolate("addresses from peers", MEANT_FOR_PEERS):
             services.moves.handle(peer, body)
+    elif message_kind in EVENT_KINDS:
+        with failing_parts.isolate("event requests from peers", MEANT_FOR_PEERS):
+            services.event_history.handle(peer, message_kind, body)
     elif message_kind in SNAPSHOT_KINDS:
         with failing_parts.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
             await kernel.snapshots.handle(peer, message_kind, body)

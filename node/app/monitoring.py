@@ -51,7 +51,7 @@ def build_status(
         sections={
             "storage": lambda: services.housekeeper.usage,
             "storage_encryption": dict if services.encryption is None else services.encryption.status,
-            "sync": kernel.snapshots.status,
+            "sync": lambda: kernel.snapshots.status() | services.event_history.status(),
             "emergencies": institution.oversight.status,
             "own_readings": institution.own_readings,
             "key": services.key_watch.status,

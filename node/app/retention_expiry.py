@@ -53,9 +53,10 @@ def _was_erasure_lost(chain: ChainStore, patient: bytes) -> bool:
     if tombstones is None:
         return False
     tombstone = tombstones.stones[-1]
-    cursor = Place(chain.base, EVENT_INDEX_LAST) if chain.base else BEFORE_ALL
+    base_height = chain.events_base
+    cursor = Place(base_height, EVENT_INDEX_LAST) if base_height else BEFORE_ALL
     kinds = {event.kind for _, event in chain.events_of(tombstone.erasure, cursor, FIRST_EVENTS)}
-    precedes_snapshot = chain.base > 0 and tombstone.until_ms <= chain.header(chain.base).time_ms
+    precedes_snapshot = base_height > 0 and tombstone.until_ms <= chain.header(base_height).time_ms
     return RESTORED.name in kinds or not (CARRIED.name in kinds or precedes_snapshot)
 
 

@@ -31,7 +31,9 @@ from consilium.node.membership.keys.activation import KeyActivation
 from consilium.node.membership.keys.expiry import ExpiryWatch
 from consilium.node.membership.licences import LicenceWatch
 from consilium.node.membership.moves import MoveExchange
+from consilium.node.membership.ports import MembershipPorts
 from consilium.node.metrics.registry import Metrics
+from consilium.node.services.event_history import EventHistory
 from consilium.node.services.proxy.forwarding import InstitutionCalls
 from consilium.node.services.restrictions.service import PendingRestrictions
 from consilium.node.stores.housekeeping import Housekeeper
@@ -82,26 +84,24 @@ class Services:
             expect=mesh.expect,
             reload=reload_peers,
         )
-        self.addresses = AddressExchange(
+        membership_ports = MembershipPorts(
             node_key=resources.key,
             chain_id=resources.genesis.chain_id,
             peers=kernel.peers,
             capabilities_of=mesh.about_peer,
             validator_keys=lambda: validators().keys,
             newest_key=lambda key: newest_key(store.state, key),
-            names=members.names,
             config=current_config,
             reload=reload_peers,
         )
-        self.moves = MoveExchange(
-            node_key=resources.key,
-            chain_id=resources.genesis.chain_id,
-            peers=kernel.peers,
-            capabilities_of=mesh.about_peer,
-            validator_keys=lambda: validators().keys,
-            newest_key=lambda key: newest_key(store.state, key),
-            config=current_config,
-            reload=reload_peers,
+        self.addresses = AddressExchange(membership_ports, members.names)
+        self.moves = MoveExchange(membership_ports)
+        self.event_history = EventHistory(
+            store,
+            kernel.peers,
+            mesh.about_peer,
+            validators,
+            is_wanted=is_validator or resources.wallet is not None or config.sync.fetch_events,
         )
         self.admission = AdmissionPoller(config, resources.wallet)
         self.validator_status = ValidatorStatusTracker(node_public_key, executor, validates=is_validator)
@@ -190,6 +190,7 @@ class Services:
             self.invitations.job(),
             *self.addresses.jobs(),
             *self.moves.jobs(),
+            *self.event_history.jobs(),
             self.admission.job(),
             kernel.recovery.job(),
             *self.institution.jobs(),

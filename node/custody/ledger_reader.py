@@ -74,23 +74,23 @@ class LedgerReader:
         Raises Refused `chain.before_snapshot` if the chain began with a snapshot whose records are not indexed yet.
         """
         start = self._start()
-        if self._store.base and self._index:
+        if start.height > 0 and self._index:
             yield from self._index.in_compartment(compartment)
         yield from self._listing(patient, start).records.get(compartment, ())
 
     def erasures_of(self, patient: bytes) -> Sequence[bytes]:
         """Return the ids of the erasures that were requested in a chart. Raises as `records_in`."""
         start = self._start()
-        earlier_ids = self._index.erasures_of(patient) if self._store.base and self._index else ()
+        earlier_ids = self._index.erasures_of(patient) if start.height > 0 and self._index else ()
         return [*earlier_ids, *self._listing(patient, start).erasures]
 
     def versions_in(self, patient: bytes) -> frozenset[bytes] | None:
         """Return a chart's records that correct another or were corrected, or None if a snapshot hides some."""
-        return None if self._store.base else self._listing(patient, Place(-1, -1)).versions
+        return None if self._store.events_base else self._listing(patient, Place(-1, -1)).versions
 
     def _start(self) -> Place:
         """Return the place after which this node has events. The index must have everything before it."""
-        if not self._store.base:
+        if not self._store.events_base:
             return Place(-1, -1)
         start = Place(self._store.base, EVENT_INDEX_LAST)
         if self._index is None or self._index.followed() < start:

@@ -8,7 +8,7 @@ that lack it. A node saves such an address in its peers file. Only a move (`move
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Mapping
 from typing import Annotated, Final
 
 import msgspec
@@ -23,10 +23,9 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.membership.genesis.ceremony import add_peers, check_address
 from consilium.node.membership.invitations.issuing import own_address
+from consilium.node.membership.ports import MembershipPorts
 from consilium.node.peers.messages import Kind
-from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequest, PeerRequests, RequestFormat
-from consilium.node.services.private_data.forwarding import capable_peers
 from consilium.runtime.jobs import BackgroundJob, Periodic, Service
 from consilium.runtime.periodic import Pause
 
@@ -97,33 +96,15 @@ def _digest(chain_id: bytes, address: str) -> Digest:
 class AddressExchange:
     """Collects the addresses that this validator lacks, and answers the validators that do the same.
 
-    `validator_keys` returns the current validators, and `names` maps their keys to the names that the members voted
-    for. `config` returns the configuration in use, and `reload` rereads its peers from the files.
+    `names` maps the validators' keys to the names that the members voted for.
     """
 
-    def __init__(
-        self,
-        *,
-        node_key: SigningKey,
-        chain_id: bytes,
-        peers: Peers,
-        capabilities_of: Callable[[bytes], str],
-        validator_keys: Callable[[], Collection[bytes]],
-        newest_key: Callable[[bytes], bytes],
-        names: Mapping[bytes, str],
-        config: Callable[[], Config],
-        reload: Callable[[], Awaitable[Config]],
-    ) -> None:
-        self._node_key = node_key
-        self._chain_id = chain_id
-        self._peers = peers
-        self._capabilities_of = capabilities_of
-        self._validator_keys = validator_keys
-        self._newest_key = newest_key
+    def __init__(self, ports: MembershipPorts, names: Mapping[bytes, str]) -> None:
+        self._ports = ports
         self._names = names
-        self._config = config
-        self._reload = reload
-        self._requests = PeerRequests(_FORMAT, peers, self._answer, total_max=REQUESTS_MAX, per_peer_max=1)
+        self._requests = PeerRequests(
+            _FORMAT, ports.peers, self._answer, total_max=REQUESTS_MAX, per_peer_max=1
+        )
         self._statements: dict[bytes, SignedAddress] = {}
         """The statements of connected validators. One that disconnects may return with another address."""
 
@@ -143,15 +124,11 @@ class AddressExchange:
 
         Raises Refused `config.*` if the node cannot read its configuration or save an address.
         """
-        if self._node_key.public not in (validator_keys := self._validator_keys()):
+        if self._ports.node_key.public not in (validator_keys := self._ports.validator_keys()):
             return None
-        peers = [
-            peer
-            for peer in capable_peers(self._peers, self._capabilities_of, CAPABILITY)
-            if peer in validator_keys
-        ]
+        peers = [peer for peer in self._ports.capable_peers(CAPABILITY) if peer in validator_keys]
         self._statements = {peer: self._statements[peer] for peer in peers if peer in self._statements}
-        missing_keys = self._missing_keys(self._config())
+        missing_keys = self._missing_keys(self._ports.config())
         if not missing_keys and len(self._statements) == len(peers):
             return None
         responses = await asyncio.gather(*(self._ask(peer, missing_keys) for peer in peers))
@@ -167,10 +144,10 @@ class AddressExchange:
         return None if is_complete else Pause(RETRY_S)
 
     def _missing_keys(self, config: Config) -> set[bytes]:
-        missing_keys = {*self._validator_keys()} - {self._node_key.public}
+        missing_keys = {*self._ports.validator_keys()} - {self._ports.node_key.public}
         missing_keys -= {bytes(peer.key) for peer in config.p2p.peers}
         if missing_keys:  # The configuration can name a validator by a key that it has since replaced.
-            missing_keys -= {self._newest_key(bytes(peer.key)) for peer in config.p2p.peers}
+            missing_keys -= {self._ports.newest_key(bytes(peer.key)) for peer in config.p2p.peers}
         return missing_keys
 
     async def _ask(self, peer: bytes, missing_keys: set[bytes]) -> dict[bytes, SignedAddress]:
@@ -193,12 +170,12 @@ class AddressExchange:
             statement.key: statement
             for statement in statements
             if statement.key in wanted_keys
-            and verify(statement.key, _digest(self._chain_id, statement.address), statement.signature)
+            and verify(statement.key, _digest(self._ports.chain_id, statement.address), statement.signature)
         }
 
     async def _save(self, statements: Mapping[bytes, SignedAddress]) -> None:
         # The operator may have added an address to the files, and two different ones would keep the node from starting.
-        config = await self._reload()
+        config = await self._ports.reload()
         new_peers = [
             Peer(Hex32(key), statements[key].address, self._names.get(key, ""))
             for key in sorted(self._missing_keys(config) & statements.keys())
@@ -213,22 +190,24 @@ class AddressExchange:
             await asyncio.to_thread(add_peers, config, new_peers)
         except OSError as error:
             raise Refused("cli.unwritable", f"{config.peers_path}: {error.strerror}") from None
-        await self._reload()
+        await self._ports.reload()
         for peer in new_peers:
             _log.info("node.address_learned", peer=peer.key.hex(), address=peer.address)
 
     async def _answer(self, peer: bytes, request: AddressRequest) -> bytes | None:
-        if peer not in self._validator_keys():
+        if peer not in self._ports.validator_keys():
             return None
         statements = [self._statements[key] for key in dict.fromkeys(request.keys) if key in self._statements]
-        if self._node_key.public in request.keys and (own := await asyncio.to_thread(self._own_statement)):
+        if self._ports.node_key.public in request.keys and (
+            own := await asyncio.to_thread(self._own_statement)
+        ):
             statements.append(own)
         return codec.encode(SignedAddresses(statements))
 
     def _own_statement(self) -> SignedAddress | None:
         try:
-            address = own_address(self._config())
+            address = own_address(self._ports.config())
             check_address(address)
         except Refused:
             return None  # A node without a card has no address to offer, but can still pass on others.
-        return sign_address(self._node_key, self._chain_id, address)
+        return sign_address(self._ports.node_key, self._ports.chain_id, address)

@@ -8,8 +8,7 @@ it has moved too. A node that has never moved sends nothing, so an address that 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -25,9 +24,8 @@ from consilium.ledger.errors import Refused
 from consilium.node.membership.addresses import ADDRESS_CHARS_MAX
 from consilium.node.membership.genesis.ceremony import add_peers, check_address
 from consilium.node.membership.invitations.issuing import own_address
+from consilium.node.membership.ports import MembershipPorts
 from consilium.node.peers.messages import Kind
-from consilium.node.peers.port import Peers
-from consilium.node.services.private_data.forwarding import capable_peers
 from consilium.runtime.clock import wall_s
 from consilium.runtime.edited_files import read_toml
 from consilium.runtime.files import read_bounded, write_atomically
@@ -75,10 +73,19 @@ def note_former_address(config: Config, address: str) -> None:
 
 
 def note_current_address(folder: Path) -> None:
-    """Make a local node announce its port if that changes. This does nothing in a folder without a valid card."""
-    with suppress(Refused, OSError):
+    """Make a local node announce its port if that changes. Raises Refused `cli.unwritable`.
+
+    A folder without a valid configuration and card has no address that its peers could know.
+    """
+    try:
         config = load_config(folder / CONFIG_FILE)
-        note_former_address(config, own_address(config))
+        address = own_address(config)
+    except Refused:
+        return
+    try:
+        note_former_address(config, address)
+    except OSError as error:
+        raise Refused("cli.unwritable", f"{_path(config)}: {error.strerror}") from None
 
 
 def addresses_after_moves(config: Config) -> dict[bytes, str]:
@@ -124,31 +131,10 @@ def _chosen_keys(config: Config) -> set[str]:
 
 
 class MoveExchange:
-    """Announces this node's move, and follows those of the validators and of its configured peers.
+    """Announces this node's move, and follows those of the validators and of its configured peers."""
 
-    `config` returns the configuration in use, and `reload` rereads its peers from the files.
-    """
-
-    def __init__(
-        self,
-        *,
-        node_key: SigningKey,
-        chain_id: bytes,
-        peers: Peers,
-        capabilities_of: Callable[[bytes], str],
-        validator_keys: Callable[[], Collection[bytes]],
-        newest_key: Callable[[bytes], bytes],
-        config: Callable[[], Config],
-        reload: Callable[[], Awaitable[Config]],
-    ) -> None:
-        self._node_key = node_key
-        self._chain_id = chain_id
-        self._peers = peers
-        self._capabilities_of = capabilities_of
-        self._validator_keys = validator_keys
-        self._newest_key = newest_key
-        self._config = config
-        self._reload = reload
+    def __init__(self, ports: MembershipPorts) -> None:
+        self._ports = ports
         self._saved: _Saved | None = None
         self._received: dict[bytes, Moves] = {}
         """Each peer's last message, until it has been applied."""
@@ -173,21 +159,25 @@ class MoveExchange:
                 if self._received[peer] is message:
                     del self._received[peer]
         except OSError as error:
-            raise Refused("cli.unwritable", f"{self._config().peers_path.parent}: {error.strerror}") from None
+            raise Refused(
+                "cli.unwritable", f"{self._ports.config().peers_path.parent}: {error.strerror}"
+            ) from None
         now_s = asyncio.get_running_loop().time()
-        peers = capable_peers(self._peers, self._capabilities_of, CAPABILITY) if saved.known.moves else []
+        peers = self._ports.capable_peers(CAPABILITY) if saved.known.moves else []
         self._told_at_s = {
             peer: told_s
             for peer, told_s in self._told_at_s.items()
             if peer in peers and now_s < told_s + REPEAT_EVERY_S
         }
         for peer in peers:
-            if peer not in self._told_at_s and self._peers.send(peer, Kind.MOVES, codec.encode(saved.known)):
+            if peer not in self._told_at_s and self._ports.peers.send(
+                peer, Kind.MOVES, codec.encode(saved.known)
+            ):
                 self._told_at_s[peer] = now_s
 
     def _with_own_move(self, heard_move: Move | None = None) -> _Saved:
         """Sign a move if the address has changed, or if a restore has undone a move that the peers still repeat."""
-        config, own_key = self._config(), self._node_key.public
+        config, own_key = self._ports.config(), self._ports.node_key.public
         saved = _load(config)
         try:
             address = own_address(config)
@@ -199,14 +189,14 @@ class MoveExchange:
             return saved
         earlier_move = heard_move or moves.get(own_key)
         sequence = max(int(wall_s() * 1_000), earlier_move.sequence + 1 if earlier_move else 0)
-        moves[own_key] = sign_move(self._node_key, self._chain_id, sequence, address)
+        moves[own_key] = sign_move(self._ports.node_key, self._ports.chain_id, sequence, address)
         _store(config, saved := _Saved(address, Moves(list(moves.values())[-PEERS_MAX:])))
         return saved
 
     async def _follow(self, saved: _Saved, message: Moves) -> _Saved:
-        peer_keys = {self._newest_key(bytes(peer.key)) for peer in self._config().p2p.peers}
-        own_key = self._node_key.public
-        wanted_keys = {*self._validator_keys(), *peer_keys, own_key}
+        peer_keys = {self._ports.newest_key(bytes(peer.key)) for peer in self._ports.config().p2p.peers}
+        own_key = self._ports.node_key.public
+        wanted_keys = {*self._ports.validator_keys(), *peer_keys, own_key}
         sequences = {move.key: move.sequence for move in saved.known.moves}
         newer_moves = [
             move
@@ -216,7 +206,7 @@ class MoveExchange:
         if not newer_moves or not (new_moves := await asyncio.to_thread(self._verified, newer_moves)):
             return saved
         heard_move, known_before = new_moves.pop(own_key, None), saved.known
-        config = await self._reload()
+        config = await self._ports.reload()
         await self._replace_addresses(config, new_moves)
         moves = {move.key: move for move in saved.known.moves if move.key in wanted_keys} | new_moves
         saved = await asyncio.to_thread(_store_moves, config, Moves(list(moves.values())[: PEERS_MAX + 1]))
@@ -235,14 +225,14 @@ class MoveExchange:
         return {
             move.key: move
             for move in moves
-            if verify(move.key, _digest(self._chain_id, move.sequence, move.address), move.signature)
+            if verify(move.key, _digest(self._ports.chain_id, move.sequence, move.address), move.signature)
         }
 
     async def _replace_addresses(self, config: Config, moves: Mapping[bytes, Move]) -> None:
         """Change the peers file. An entry in the configuration file is the operator's choice, and stays."""
         chosen_keys, changed_peers = await asyncio.to_thread(_chosen_keys, config), []
         for peer in config.p2p.peers:
-            move = moves.get(self._newest_key(bytes(peer.key)))
+            move = moves.get(self._ports.newest_key(bytes(peer.key)))
             if move is None or move.address == peer.address:
                 continue
             if peer.key.hex() not in chosen_keys:
@@ -252,4 +242,4 @@ class MoveExchange:
                 _log.warning("node.peer_move_ignored", peer=move.key.hex(), address=move.address)
         if changed_peers:
             await asyncio.to_thread(add_peers, config, changed_peers)
-            await self._reload()
+            await self._ports.reload()

@@ -45,7 +45,7 @@ class Kind(IntEnum):
     """The first byte of every message between nodes.
 
     All numbers are assigned here, so that none is used twice. Custody and the services declare the bodies and size
-    limits of kinds 13 to 15, 18, 20 to 29, 40 and 41 in their own modules.
+    limits of kinds 13 to 15, 18, 20 to 29 and 38 to 41 in their own modules.
     """
 
     CONSENSUS = 1
@@ -84,6 +84,8 @@ class Kind(IntEnum):
     RUN = 35
     LEAVES_REQUEST = 36
     LEAVES = 37
+    EVENTS_REQUEST = 38
+    EVENTS_RESPONSE = 39
     REPAIR_ASK = 40
     REPAIR_ANSWER = 41
 

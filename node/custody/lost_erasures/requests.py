@@ -158,7 +158,7 @@ class WaitingRequests:
     def _is_superseded(self, note: RequestNote) -> bool:
         """Return whether the patient is erased, or somebody has since requested the erasure of the same data."""
         chain, patient = self._chain, bytes.fromhex(note.patient)
-        cursor = Place(chain.base, EVENT_INDEX_LAST) if chain.base else BEFORE_ALL
+        cursor = Place(chain.base, EVENT_INDEX_LAST) if chain.events_base else BEFORE_ALL
         while page := chain.events_of(patient, cursor, EVENTS_PAGE):
             cursor = page[-1][0]
             for _, event in page:

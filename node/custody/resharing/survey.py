@@ -228,7 +228,7 @@ class Survey:
 
     def _examine_patient(self, patient: bytes, compartment: bytes, view: LedgerView) -> None:
         """Examine a patient's consents, and the records of one compartment."""
-        if self._chain.base:  # The events before the snapshot are not available.
+        if self._chain.events_base:  # The events before the snapshot are not available.
             self.rescan()
             return
         for event in self._events_of(patient):

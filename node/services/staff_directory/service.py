@@ -55,7 +55,7 @@ class Chain(Protocol):
     """The part of the chain store that this service reads."""
 
     @property
-    def base(self) -> int: ...
+    def events_base(self) -> int: ...
 
     @property
     def state(self) -> StateReader: ...
@@ -68,6 +68,7 @@ class _AccessScan:
     """The identities that acted on a patient's records, with the scan positions in the events and the read log."""
 
     after: Place
+    base_height: int = 0
     log_position: int = 0
     actors: set[bytes] = field(default_factory=set)
 
@@ -155,7 +156,9 @@ class StaffDirectory:
             return {actor for patient in represented_patients for actor in self._actors_of(patient)}
 
     def _actors_of(self, patient: bytes) -> set[bytes]:
-        scan = self._scans_by_patient.get(patient) or _AccessScan(Place(self._chain.base, EVENT_INDEX_LAST))
+        base_height, scan = self._chain.events_base, self._scans_by_patient.get(patient)
+        if scan is None or scan.base_height != base_height:  # The events before a snapshot may have arrived.
+            scan = _AccessScan(Place(base_height, EVENT_INDEX_LAST), base_height=base_height)
         self._scans_by_patient[patient] = scan
         for _ in range(EVENTS_PER_QUESTION_MAX // EVENTS_PER_PAGE):
             page = self._chain.events_of(patient, scan.after, EVENTS_PER_PAGE)

@@ -8,10 +8,10 @@ position. `EventCursor` therefore returns an event only once the client's reads 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.rpc.own_writes import BEHIND
@@ -228,6 +228,12 @@ async def events_of(
 
 
 async def first_position(rpc: RpcClient) -> Cursor:
-    """Return the position before the node's oldest event. A node that started from a snapshot has no earlier ones."""
-    base_height = int(((await rpc.status()).get("sync") or {}).get("base_height", 0))
+    """Return the position before the node's oldest event. A node that started from a snapshot may lack earlier ones."""
+    base_height = events_base_height(await rpc.status())
     return Cursor(base_height + 1, -1) if base_height else BEFORE_ALL
+
+
+def events_base_height(status: Mapping[str, Any]) -> int:
+    """Return the height after which the node with this status has every event, or 0 if it has all of them."""
+    sync_status = status.get("sync") or {}  # Earlier releases report only the snapshot's height.
+    return int(sync_status.get("events_base_height", sync_status.get("base_height", 0)))

@@ -428,9 +428,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "chain.before_snapshot": _entry(
             "This node joined from a state snapshot. It has headers for earlier blocks, but not their "
-            "transactions or events, so it cannot list them or confirm that there were none.",
-            "Ask a node that has followed the chain from genesis or from an earlier snapshot. `sync.base_height` in "
-            "`consilium node status` is the height at which a node began; 0 is genesis.",
+            "transactions. It lacks their events until it has fetched them from the validators.",
+            "Wait until `sync.events_base_height` in `consilium node status` is 0, or ask a node that has followed "
+            "the chain from genesis. An observer without a wallet fetches events only with `[sync] fetch_events`.",
         ),
         "chain.contradicted": _entry(
             "The node halted because its execution result differs from the one that the validators "
@@ -454,7 +454,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "chain.few_archives": _entry(
             "Fewer than two nodes keep all blocks. If the last copy is lost, no auditor can replay the chain, and no "
-            "new member can fetch its history.",
+            "node can make a receipt for an old transaction.",
             "Agree on two members that set `[storage] keep_blocks = 0`. A node that has already pruned fetches the "
             'old blocks with `[sync] mode = "blocks"` and `consilium node resync DIR --even-if-sound`.',
         ),
@@ -517,6 +517,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "receipt.wrong_version": _entry(
             "This program does not know the receipt's format version.",
             "Verify it with a newer version of this program.",
+        ),
+        "snapshot.events_unconfirmed": _entry(
+            "This node lacks the events before its snapshot, and too few validators have reported the same ones. "
+            "It needs f + 1 of them, which is two in a network of four.",
+            "Start the other validators, and upgrade those that run 0.5.0 or an earlier release. The node keeps "
+            "trying. If two validators disagree, a third decides.",
         ),
         "snapshot.invalid": _entry(
             "A snapshot chunk does not match the hash in the certified header. An honest node does not send "

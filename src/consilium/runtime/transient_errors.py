@@ -90,6 +90,7 @@ NATURES: Final[dict[str, Nature]] = {
         review="full",
         rpc="internal",
         smart="busy unreachable",
+        snapshot="events_unconfirmed",
         transaction="duplicate expired postponed too_far_ahead unknown",
         vault="damaged",
     ),

@@ -10,6 +10,7 @@ from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
 from consilium.cli.error_catalogue import load_all
+from consilium.client.events import events_base_height
 from consilium.config import backup_status
 from consilium.config.layout import wallet_path
 from consilium.node.backup.keys import is_classical
@@ -65,12 +66,12 @@ def backup_key(node: ExaminedNode) -> Iterator[Finding]:
 @check(after=(configuration, secrets))
 def history(node: ExaminedNode) -> Iterator[Finding]:
     """An institution's node has the full event history, which it needs to list records and consents."""
-    base_height = (node.status or {}).get("sync", {}).get("base_height")
+    base_height = events_base_height(node.status or {})
     if base_height and wallet_path(node.config).exists():
         yield Finding(
             "chain.before_snapshot",
-            f"this node began from a snapshot at height {base_height}, so it cannot open charts; see the runbook's "
-            'section "Missing history"',
+            f"this node cannot open charts until it has fetched the events up to height {base_height}; see the "
+            'runbook\'s section "Missing history"',
         )
 
 

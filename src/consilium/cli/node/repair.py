@@ -115,6 +115,8 @@ def outstanding(status: Mapping[str, Any], height: int, item_count: int = 0) -> 
 
     The node must also have checked the first `item_count` items of private data that it received since its start.
     """
+    if block_count := (status.get("sync") or {}).get("events_missing_blocks"):
+        return f"the node is fetching the events of {plural(block_count, 'old block')} from the validators"
     repair = status.get("repair")
     if repair is None:
         return "the node's program is too old to report its repairs"

@@ -270,6 +270,10 @@ class SyncSection(Section, frozen=True):
             description="An empty node without a wallet uses a snapshot if it is more than this many blocks behind.",
         ),
     ] = 10_000
+    fetch_events: Annotated[
+        bool,
+        Meta(description="Whether an observer without a wallet also fetches the events before its snapshot."),
+    ] = False
     trusted_header: Annotated[
         str,
         Meta(

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from consilium.client.events import events_base_height
 from consilium.client.rpc import Cursor, EventAt, RpcClient
 from consilium.ledger.errors import Refused
 
@@ -23,8 +24,8 @@ class Scan(NamedTuple):
 
 
 def first_height(status: Mapping[str, Any]) -> int:
-    """Return the lowest height whose events the node has. It is above 0 if the node started from a snapshot."""
-    base = int((status.get("sync") or {}).get("base_height", 0))
+    """Return the lowest height whose events the node has. It is above 0 if a snapshot has skipped some."""
+    base = events_base_height(status)
     return base + 1 if base else 0
 
 

@@ -132,6 +132,7 @@ class Chain:
         self._values[erasure_types.ERASURES.key(erasure)] = codec.encode(attested)
 
     base = 0
+    events_base = property(lambda self: self.base)
     time_ms = NOW_MS
 
     @property

@@ -45,7 +45,7 @@ def record(name: str, compartment: bytes, anchored_ms: int) -> tuple[bytes, reco
 class Chain:
     """A chain that began with a snapshot, and one event since."""
 
-    base = BASE
+    base = events_base = BASE
 
     def __init__(self) -> None:
         self.state = MemoryState()
@@ -113,6 +113,6 @@ def test_a_move_before_the_snapshot_is_known() -> None:
 
 
 def test_listing_records_after_a_snapshot_is_refused_without_an_index() -> None:
-    chain: Any = SimpleNamespace(base=BASE)
+    chain: Any = SimpleNamespace(base=BASE, events_base=BASE)
     with pytest.raises(Refused):
         list(LedgerReader(chain).records_in(PATIENT, COMPARTMENT))

@@ -35,7 +35,7 @@ class Node:
             return [] if cursor is None else [(None, event) for event in ledger.events]
 
         chain = SimpleNamespace(
-            state=ledger.state, base=0, tip=SimpleNamespace(height=1), events_of=events_of
+            state=ledger.state, events_base=0, tip=SimpleNamespace(height=1), events_of=events_of
         )
         return WaitingRequests(self.data_dir, chain, self.database)
 

@@ -16,6 +16,7 @@ from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.membership import addresses, moves
 from consilium.node.membership.addresses import AddressExchange, SignedAddress, SignedAddresses, sign_address
 from consilium.node.membership.genesis import ceremony
+from consilium.node.membership.ports import MembershipPorts
 from consilium.node.peers.messages import Kind
 from consilium.runtime import files
 from consilium.runtime.jobs import JobRunner
@@ -43,8 +44,8 @@ class Node:
             "config": lambda: self.config,
             "reload": self.reload,
         }
-        self.exchange = AddressExchange(names=network.voted_names, **ports)
-        self.new_move_exchange = lambda: moves.MoveExchange(**ports)
+        self.exchange = AddressExchange(MembershipPorts(**ports), network.voted_names)
+        self.new_move_exchange = lambda: moves.MoveExchange(MembershipPorts(**ports))
 
     def move_to(self, address):
         card = ceremony.make_card("North", address, self.node_key, Wallet.create("North", "institution"))
@@ -317,3 +318,12 @@ def test_the_largest_messages_fit_their_limits():
     request = addresses.AddressRequest(bytes(16), [bytes(32)] * VALIDATORS_MAX)
     assert len(codec.encode(response)) <= addresses.LIMITS[Kind.ADDRESS_RESPONSE]
     assert len(codec.encode(request)) <= addresses.LIMITS[Kind.ADDRESS_REQUEST]
+
+
+async def test_a_failure_to_note_the_former_address_is_reported(network, monkeypatch):
+    def fail(path, raw):
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr(moves, "write_atomically", fail)
+    with pytest.raises(Refused, match=r"cli\.unwritable.*No space left"):
+        moves.note_current_address(network.lake.folder)
