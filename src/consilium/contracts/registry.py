@@ -242,6 +242,8 @@ FAULTS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueE
 class Registry:
     """Implements `ledger.execution.Contracts` for the contracts that it is given."""
 
+    _may_have_guest_reserves = True
+
     def __init__(self, contracts: Sequence[Contract] = CONTRACTS) -> None:
         """Index the contracts. Raises ValueError if two claim the same operation, event kind or state prefix."""
         self.contracts: tuple[Contract, ...] = tuple(contracts)
@@ -286,7 +288,8 @@ class Registry:
 
     def meter(self, state: Overlay, time_ms: int) -> quotas.Meter:
         """Return a meter for the state growth of one block's transactions."""
-        return managed.CountersignatureMeter(state, time_ms, self._quotas)
+        has_guest_reserves = self._may_have_guest_reserves and switches.has_sharing_rules(state, time_ms)
+        return managed.CountersignatureMeter(state, time_ms, self._quotas, has_guest_reserves)
 
     def run(self, operation: Operation, context: OperationContext) -> bytes:
         """Execute one operation and return its encoded result, which is empty if it has none.
@@ -325,6 +328,8 @@ class Registry:
 class _RegistryBeforeSharing(Registry):
     """The registry of protocol versions 8 and 9, which never applies the rules that `has_sharing_rules` selects."""
 
+    _may_have_guest_reserves = False
+
     def run(self, operation: Operation, context: OperationContext) -> bytes:
         """Execute one operation like `Registry.run`, even if the block's time is after the activation of version 10."""
         state = context.state
@@ -339,6 +344,8 @@ class _RegistryBeforeSharing(Registry):
 
 class _RegistryBeforeCare(Registry):
     """The registry of a protocol version before 8, which never applies the rules that `has_care_rules` selects."""
+
+    _may_have_guest_reserves = False
 
     def run(self, operation: Operation, context: OperationContext) -> bytes:
         """Execute one operation like `Registry.run`, even if the block's time is after the activation of version 8."""

@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store, hooks
 APPLICATION = Application(
     name="supply",
     summary="Track and trace for packs of medicines and devices, with recalls.",
-    contracts=("contract", "contract.version_2"),
+    contracts=("contract", "contract.version_2", "contract.version_3"),
     client="client",
     commands="cli.commands",
     errors="errors",

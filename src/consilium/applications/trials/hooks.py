@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from consilium.appkit import TagPolicy, hooks
+from consilium.appkit import TagPolicy, hooks, utc_now
 from consilium.applications.trials.contract.participants import PARTICIPANTS, TAGS
 from consilium.applications.trials.contract.recruitment import CALL
 from consilium.applications.trials.contract.trial import SITES, TRIALS, progress_of
+from consilium.applications.trials.contract.version_2 import REPLACEMENTS, as_of
 from consilium.client import RpcClient, published_documents
 from consilium.ledger.api import Refused, StateReader
 
@@ -43,7 +44,10 @@ class TrialTags:
     def signs_for(self, state: StateReader, scope: bytes, person: bytes, key: bytes) -> bool:
         """Return whether `key` is the current key of this participant in the trial."""
         participant = PARTICIPANTS.get(state, person)
-        return participant is not None and (participant.trial, participant.key) == (scope, key)
+        if participant is None or participant.trial != scope:
+            return False
+        now_ms = int(utc_now().timestamp() * 1_000)
+        return as_of(participant, REPLACEMENTS.get(state, person), now_ms).key == key
 
     def may_unlink(self, state: StateReader, scope: bytes, person: bytes, now_ms: int) -> bool:
         """Return whether a participant's tag may be unlinked, because they have left or the data is locked."""

@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store, hooks
 APPLICATION = Application(
     name="trials",
     summary="Clinical trials with versioned consent, verifiable randomisation and an audit trail.",
-    contracts=("contract",),
+    contracts=("contract", "contract.version_2"),
     client="client",
     commands="cli.commands",
     errors="errors",

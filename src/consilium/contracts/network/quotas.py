@@ -11,7 +11,8 @@ the quota, so that a large import cannot block a ward. A patient's reads (`READI
 decisions at twice the quota, so that frequent reading cannot block consent changes. Revocations, governance and
 emergencies are never rejected (`NEVER_REFUSED`); they write little and cannot be repeated indefinitely. A guest's
 growth counts against the inviting patient and stops at half that quota, which leaves the patient capacity to read.
-All readers from another network share one institution's quota.
+From protocol version 10, a guest that has added little recently may continue beyond that half, so that a busy app
+cannot block the link that the patient gave her doctor. All readers from another network share one institution's quota.
 
 Growth that one party must add because of another's request is charged to the requester (`caused`), unless that is a
 patient. Otherwise requests could exhaust the responder's quota. Usage is summed in memory and written once per
@@ -47,6 +48,10 @@ QUOTA_BYTES_MIN: Final = 4 * 1024
 QUOTA_BYTES_MAX: Final = 1024**4
 CARE_FACTOR: Final = 2
 GUEST_DIVISOR: Final = 2
+GUEST_RESERVE_DIVISOR: Final = 4
+"""A guest that has recently added less than this fraction of the patient's quota may exceed the guests' half."""
+PATIENT_RESERVE_DIVISOR: Final = 8
+"""No guest can use this last fraction of the patient's quota."""
 ALLOWANCE_MS: Final = 90 * DAY_MS
 
 ENROLMENT: Final = "identity.enrol"
@@ -87,6 +92,8 @@ class _Allowance(msgspec.Struct, frozen=True):
     code: str
     strict: int
     """The state growth in bytes at which the operations with the lowest quota limit are rejected."""
+    reserve_bytes: int = 0
+    """The state growth that a guest may add in a period although other guests have reached `strict`."""
 
 
 DEFAULTS: Final = Quotas(member_bytes=1024**3, patient_bytes=64 * 1024)
@@ -140,8 +147,11 @@ def added_by(state: StateReader, payer: bytes, quota: int, period_ms: int, time_
 class Meter:
     """Meters the state growth of one block's transactions. Implements `ledger.execution.Meter`."""
 
-    def __init__(self, state: Overlay, time_ms: int, kinds: Mapping[str, Quota]) -> None:
+    def __init__(
+        self, state: Overlay, time_ms: int, kinds: Mapping[str, Quota], has_guest_reserves: bool = False
+    ) -> None:
         """Create the meter. `kinds` maps each operation name to its quota treatment."""
+        self._has_guest_reserves = has_guest_reserves
         self._state = state
         self._quota_kinds_by_operation = kinds
         self._time_ms = time_ms
@@ -173,6 +183,12 @@ class Meter:
                 covered_bytes = min(
                     growth_bytes, self._granted_by_payer[payer] - self._spent_by_payer.get(payer, 0)
                 )
+            guest_bytes = None
+            if allowance.reserve_bytes:
+                guest_bytes = self._guest_usage_of(context.sender, allowance) + growth_bytes
+                if guest_bytes <= allowance.reserve_bytes:
+                    raised_limit = allowance.quota - allowance.quota // PATIENT_RESERVE_DIVISOR
+                    allowance = msgspec.structs.replace(allowance, strict=raised_limit)
             if growth_bytes > covered_bytes:
                 growth_bytes += self._usage_of(allowance) - covered_bytes
                 if growth_bytes > allowance.strict:
@@ -180,6 +196,8 @@ class Meter:
                     if limit is not None and growth_bytes > limit:
                         raise Refused(allowance.code, f"{growth_bytes} of {limit} bytes would be used")
                 self._usage_by_payer[payer] = growth_bytes
+            if guest_bytes is not None:
+                self._usage_by_payer[context.sender] = min(guest_bytes, allowance.reserve_bytes)
             if covered_bytes:
                 self._spent_by_payer[payer] = self._spent_by_payer.get(payer, 0) + covered_bytes
         for requester in growth_by_requester:
@@ -220,6 +238,10 @@ class Meter:
             return usage_bytes
         return added_by(self._state, allowance.payer, allowance.quota, allowance.period_ms, self._time_ms)
 
+    def _guest_usage_of(self, guest: bytes, allowance: _Allowance) -> int:
+        """Return how many bytes of a guest's own reserve are in use."""
+        return self._usage_of(msgspec.structs.replace(allowance, payer=guest, quota=allowance.reserve_bytes))
+
     def _allowance(self, sender: bytes) -> _Allowance:
         cached_allowance = self._allowances.get(sender)
         if cached_allowance is not None:
@@ -235,8 +257,16 @@ class Meter:
         elif sender_identity is not None and sender_identity.kind in (identity.PATIENT, identity.GUEST):
             quota_bytes = self._quotas.patient_bytes
             strict_limit = quota_bytes // GUEST_DIVISOR if is_guest else quota_bytes
+            reserve_bytes = (
+                quota_bytes // GUEST_RESERVE_DIVISOR if is_guest and self._has_guest_reserves else 0
+            )
             allowance = _Allowance(
-                payer if is_guest else sender, quota_bytes, PATIENT_MS, "quota.patient_full", strict_limit
+                payer if is_guest else sender,
+                quota_bytes,
+                PATIENT_MS,
+                "quota.patient_full",
+                strict_limit,
+                reserve_bytes,
             )
         else:
             quota_bytes = self._quotas.member_bytes

@@ -51,7 +51,7 @@ SUMMARY_TYPES: Final = frozenset(
     {"AllergyIntolerance", "Condition", "Device", "Flag", "Immunization", "Patient"}
     | {"Medication", "MedicationRequest", "MedicationStatement"}
 )
-_QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
+_QUOTA_FULL: Final = "this app has used up its part of the patient's quota; try again in a few hours"
 
 Read = tuple[Opened, tuple[bytes, int] | None]
 """A decrypted record and the access decision that allowed it. The decision is None for the institution's own records.

@@ -10,7 +10,7 @@ from consilium.contracts.access.disclosures import (
     AttestedRelease,
     AttestReleases,
 )
-from consilium.contracts.network import quotas
+from consilium.contracts.network import quotas, rules
 from consilium.contracts.network.allowances import ProposeAllowance
 from consilium.contracts.network.ballot import ChangeQuotas, GrantAllowance
 from consilium.contracts.network.quotas import (
@@ -185,6 +185,38 @@ def test_a_guest_cannot_use_up_the_patients_reading_quota(world: ContractHarness
     assert used(world, PETRA) <= SMALL.patient_bytes // quotas.GUEST_DIVISOR
     for _ in range(3):
         world.ok(PETRA, reading)
+
+
+@pytest.mark.parametrize(("version", "is_allowed"), [(9, False), (10, True)])
+def test_a_busy_app_does_not_block_another_share_link(
+    world: ContractHarness, version: int, is_allowed: bool
+) -> None:
+    quota_bytes = quotas.DEFAULTS.patient_bytes // 4
+    world.ok(NORTH, w.proposing("larger", ChangeQuotas(Quotas(SMALL.member_bytes, quota_bytes))))
+    switches = rules.Switches([rules.Switched(rules.SHARED, version, 0, True)], [])
+    world.state.values[rules.SWITCHES.key()] = rules.SWITCHES.encode(switches)
+    guests = [w.actor(f"guest {number}") for number in range(5)]
+    for guest in guests:
+        world.ok(PETRA, care.inviting(world, guest=guest, door=f"{guest.name}'s link", lasts_ms=80 * DAY_MS))
+    app, doctor = guests[:2]
+    reading = w.asking(compartments=[w.compartment_of(PETRA)], purpose="PATRQT")
+
+    def read_until_refused(guest: w.Actor) -> int:
+        count = 0
+        while (code := world.leaf(guest, reading).code) == "ok":
+            count += 1
+        assert code == "quota.patient_full"
+        return count
+
+    for _ in range(3):
+        world.time_ms += 20 * DAY_MS
+        assert read_until_refused(app) > 0
+        assert (world.leaf(doctor, reading).code == "ok") == is_allowed
+    # More guests cannot take the last eighth, which is the patient's own.
+    for guest in guests:
+        read_until_refused(guest)
+    assert quotas.ADDED.get(world.state, PETRA.id).bytes <= quota_bytes * 7 // 8
+    world.ok(PETRA, reading)
 
 
 def test_enrolling_patients_does_not_increase_an_institutions_quota(world: ContractHarness) -> None:

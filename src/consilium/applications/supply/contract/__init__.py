@@ -410,9 +410,9 @@ TOLD_OTHERWISE: Final = Refusal(
 )
 TOO_MANY_RECALLS: Final = Refusal(
     "supply.too_many_recalls",
-    "The network has reached its monthly limit of recalls.",
-    "Ask an institution with the issuer role, which has reserved capacity, and also notify the holders by "
-    "other means.",
+    "The institution has reached its monthly limit of recalls. Before version 3 of the supply contract, all "
+    "manufacturers share one limit.",
+    "Ask an institution with the issuer role to recall the lot, and also notify the holders by other means.",
 )
 UNKNOWN: Final = Refusal(
     "supply.unknown",
@@ -641,12 +641,19 @@ def _resume(body: Resume, context: OperationContext) -> None:
     _move_goods(body.goods, Party(context.sender, body.why), Party(context.sender, "held"), context)
 
 
-def _recall(body: Recall, context: OperationContext) -> None:
-    lot = _require_lot(body.lot, context)
+def recallable_lot(lot_id: bytes, context: OperationContext) -> Lot:
+    """Return a lot that the sender may recall. Raises UNKNOWN, NOT_THE_MAKER or RECALLED."""
+    lot = _require_lot(lot_id, context)
     if lot.maker != context.sender and not identity.has_role(context.state, context.sender, identity.ISSUER):
         raise NOT_THE_MAKER(lot.maker.hex())
     if lot.recalled is not None:
         raise RECALLED(f"since {lot.recalled.since_ms} ms")
+    return lot
+
+
+def _recall(body: Recall, context: OperationContext) -> None:
+    """Execute `supply.recall` with the month's list that all institutions share."""
+    lot = recallable_lot(body.lot, context)
     month_state_key = month_key(context.time_ms)
     month_recalls = RECALLS.get(context.state, month_state_key)
     recalled_lot_ids = [] if month_recalls is None else month_recalls.lots
@@ -656,6 +663,11 @@ def _recall(body: Recall, context: OperationContext) -> None:
     ):
         raise TOO_MANY_RECALLS(f"the number of recalls this month is {len(recalled_lot_ids)}")
     RECALLS.put(context.state, Recalls([*recalled_lot_ids, body.lot]), month_state_key)
+    mark_recalled(body, lot, context)
+
+
+def mark_recalled(body: Recall, lot: Lot, context: OperationContext) -> None:
+    """Store a recall with its lot, and announce it."""
     recall = Recalled(context.sender, context.time_ms, body.reach, body.notice)
     LOTS.put(context.state, msgspec.structs.replace(lot, recalled=recall), body.lot)
     event_subjects = dict.fromkeys((lot.maker, context.sender, body.lot))
@@ -663,6 +675,7 @@ def _recall(body: Recall, context: OperationContext) -> None:
 
 
 def _lift(body: Lift, context: OperationContext) -> None:
+    """Execute `supply.lift`: withdraw a recall, and remove it from the shared list."""
     lot = _require_lot(body.lot, context)
     if lot.recalled is None:
         raise NOT_RECALLED(body.lot.hex())
@@ -678,6 +691,11 @@ def _lift(body: Lift, context: OperationContext) -> None:
     LOTS.put(context.state, msgspec.structs.replace(lot, recalled=None), body.lot)
     event_subjects = dict.fromkeys((lot.maker, context.sender, body.lot))
     RECALL_CHANGED.emit(context, list(event_subjects), RecallChanged(body.lot, None))
+
+
+# Version 3 builds on these handlers, whose own names are part of the frozen versions.
+recall_in_shared_list: Final = _recall
+lift_recall: Final = _lift
 
 
 def _answer(body: Answer, context: OperationContext) -> None:

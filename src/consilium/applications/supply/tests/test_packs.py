@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from consilium.applications.supply import contract
-from consilium.applications.supply.contract import packs
+from consilium.applications.supply.contract import packs, version_2
 from consilium.applications.supply.contract.packs import Party, Span
 from consilium.applications.supply.tests import cases
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -206,16 +206,38 @@ def test_goods_in_transit_can_be_claimed_by_the_party_that_is_not_suspended(
     assert whose(world, 1) == [Party(other.id, "held")]
 
 
-def test_manufacturers_cannot_use_the_recall_capacity_reserved_for_regulators(
+def test_in_version_2_manufacturers_cannot_use_the_recall_capacity_reserved_for_regulators(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(contract, "RECALLS_OF_MAKERS_MAX", 2)
+    world.registry = Registry((*CONTRACTS, version_2.CONTRACT))
     for name in ("a", "b", "c"):
         world.ok(SOUTH, cases.making(1, name, prefix=None))
     for name in ("a", "b"):
         world.ok(SOUTH, cases.recalling(name))
     assert world.refused(SOUTH, cases.recalling("c")) == "supply.too_many_recalls"
     world.ok(WEST, cases.recalling("c"))
+
+
+def test_each_manufacturer_has_its_own_allowance_of_recalls(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(contract, "RECALLS_OF_MAKERS_MAX", 1)
+    monkeypatch.setattr(contract, "RECALLS_MAX", 2)
+    for name in "abcde":
+        world.ok(SOUTH, cases.making(1, name, prefix=None))
+    world.ok(NORTH, cases.making(1, "north's", prefix=None))
+    for name in "abc":
+        world.ok(SOUTH, cases.recalling(name))
+    assert world.refused(SOUTH, cases.recalling("d")) == "supply.too_many_recalls"
+    assert world.refused(NORTH, cases.recalling("d")) == "supply.not_the_maker"
+    world.ok(NORTH, cases.recalling("north's"))
+    assert world.refused(NORTH, contract.Sell([cases.packs(0, lot="north's")])) == "supply.recalled"
+    world.ok(SOUTH, contract.Lift(some("b")))
+    world.ok(SOUTH, cases.recalling("d"))
+    # Earlier clients read only the shared list, so a regulator's recall still enters it.
+    world.ok(WEST, cases.recalling("e"))
+    assert contract.RECALLS.get(world.state, contract.month_key(world.time_ms)).lots == [some("a"), some("e")]
 
 
 def test_a_holder_cannot_sell_or_ship_more_than_its_quantity(world: ContractHarness) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.supply import client
+from consilium.applications.supply import client, contract
 from consilium.applications.supply.model.events import Commissioning, VoidShipping
 from consilium.applications.supply.tests.traders import GTIN, LOT, code, trade
 from consilium.applications.supply.workflows import inventory, recalls
@@ -29,6 +29,22 @@ async def test_a_watching_pharmacy_is_notified_of_a_new_recall(tmp_path: Path) -
         (found,) = await anext(told)
         assert (found.row.lot.lot, found.row.packs["held"], found.recalled.reach) == (LOT, 2, "pharmacies")
         await told.aclose()  # type: ignore[attr-defined]
+
+
+async def test_clients_find_the_recalls_that_did_not_fit_into_the_shared_list(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(contract, "RECALLS_OF_MAKERS_MAX", 1)
+    monkeypatch.setattr(contract, "RECALLS_MAX", 1)
+    async with trade(tmp_path) as there:
+        maker = there.maker
+        await maker.record(Commissioning, f"(01){GTIN}(10){LOT}", count=5, lot=LOT, last_day=maker.day(400))
+        lot_ids = [lot.id for lot in await maker.book.lots(GTIN, LOT)]
+        for lot_id in lot_ids:
+            await client.recall(maker.session, lot_id, "patients")
+        month = contract.month_key(await maker.session.tip_ms())
+        assert (await maker.session.state(contract.RECALLS, month)).lots == lot_ids[:1]
+        assert list(await recalls.recalled(maker.session)) == lot_ids
 
 
 async def test_recall_all_completes_a_partial_recall_of_several_lots(tmp_path: Path) -> None:

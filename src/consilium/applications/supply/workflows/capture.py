@@ -27,7 +27,7 @@ import msgspec
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
-from consilium.applications.supply.contract import version_2
+from consilium.applications.supply.contract import version_2, version_3
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
 from consilium.applications.supply.database import excursions, stock
 from consilium.applications.supply.database.records import PendingPrivateData, PendingTransaction
@@ -85,7 +85,7 @@ PRIVATE_DATA_KINDS: Final = {"page": contract.PAGE_LETTER, "shipment": contract.
 
 _REGISTRY_BY_VERSION: Final = {
     supply_contract.version: registry.Registry((*registry.CONTRACTS, supply_contract))
-    for supply_contract in (contract.CONTRACT, version_2.CONTRACT)
+    for supply_contract in (contract.CONTRACT, version_2.CONTRACT, version_3.CONTRACT)
 }
 
 
@@ -509,9 +509,11 @@ class _EventBatch:
     async def _contract_registry(self, pending_operations: Sequence[PendingOperation]) -> registry.Registry:
         """Return the contract registry that the network uses.
 
-        The contract versions differ only in commissioning, so the version is queried only for those operations.
+        The contract versions differ only in commissioning and recalls, so the version is queried only for those.
         """
-        if not self._version and any(isinstance(pending, contract.Make) for pending in pending_operations):
+        if not self._version and any(
+            isinstance(pending, contract.Make | contract.Recall) for pending in pending_operations
+        ):
             self._version = await contract_version(self._session, "supply", self._facts.time_ms)
         return _REGISTRY_BY_VERSION.get(self._version, _REGISTRY_BY_VERSION[contract.CONTRACT.version])
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from consilium.applications.supply import contract
-from consilium.applications.supply.contract import Recalled, packs
+from consilium.applications.supply.contract import Recalled, packs, version_3
 from consilium.applications.supply.contract.packs import CHUNK_PACKS, CHUNKS, COUNTS, PAGES, Answered, Party
 from consilium.applications.supply.model.pack_receipts import PackReceipt
 from consilium.client import CertifiedState, Session, registry, slices
@@ -30,16 +30,28 @@ async def recalled(session: Session) -> dict[bytes, Recalled]:
     month_keys = [
         contract.month_key(max(0, now_ms - months_ago * MONTH_MS)) for months_ago in reversed(range(MONTHS))
     ]
-    monthly_lists = await session.states(contract.RECALLS, list(dict.fromkeys(month_keys)))
+    month_keys = list(dict.fromkeys(month_keys))
+    monthly_lists = await session.states(contract.RECALLS, month_keys)
+    own_list_keys = [
+        month + institution
+        for month, recallers in zip(
+            month_keys, await session.states(version_3.RECALLERS, month_keys), strict=True
+        )
+        if recallers is not None
+        for institution in recallers.institutions
+    ]
+    if own_list_keys:
+        monthly_lists += await session.states(version_3.OWN_RECALLS, own_list_keys)
     lot_ids = [
         lot_id for monthly_list in monthly_lists if monthly_list is not None for lot_id in monthly_list.lots
     ]
     ledger_lots = await session.states(contract.LOTS, lot_ids)
-    return {
+    recalls_by_lot = {
         lot_id: ledger_lot.recalled
         for lot_id, ledger_lot in zip(lot_ids, ledger_lots, strict=True)
         if ledger_lot is not None and ledger_lot.recalled is not None
     }
+    return dict(sorted(recalls_by_lot.items(), key=lambda item: item[1].since_ms))
 
 
 async def recall_all(

@@ -27,6 +27,7 @@ MODULES: Final = {
         "mine",
         "renew",
         "leave",
+        "veto",
         "lookups",
         "unlink",
     ),

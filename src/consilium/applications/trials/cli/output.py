@@ -16,6 +16,7 @@ from consilium.applications.trials.contract.data import Reaction
 from consilium.applications.trials.contract.documents import TrialRegistration
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course
+from consilium.applications.trials.contract.version_2 import KeyReplacement
 from consilium.applications.trials.formats.randomisation_file import letters
 
 
@@ -231,3 +232,8 @@ def format_import(import_results: Sequence[ImportResult]) -> Answer:
     rows = [(item.subject, item.what, item.value, refusal.words) for item, refusal in rejections]
     display = table(summary, ("subject", "what", "value", "reason"), rows) if rows else summary
     return Answer(json_output, display, ExitStatus.REFUSED if rejections else ExitStatus.OK)
+
+
+def waiting_code(replacement: KeyReplacement) -> str:
+    """Say from when a participant's new code counts."""
+    return f"The new code and its consent count from {when(replacement.ready_ms)}, unless the old code vetoes them."

@@ -33,7 +33,7 @@ from consilium.applications.trials.client import (
     safety,
     unblinded,
 )
-from consilium.applications.trials.contract import documents
+from consilium.applications.trials.contract import documents, version_2
 from consilium.applications.trials.contract.trial import drawing_of
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key, random_draw
@@ -196,8 +196,9 @@ async def lots_(
 @app.command("mine", epilog=example("consilium trials mine TRIAL-… --node https://node.example"))
 @unsigned
 async def mine(session: Session, code: CodeArgument) -> Answer:
-    """Show which consent form you signed for your trial, and whether there is a newer one."""
-    _, participant = await queries.participant_for_key(session, participant_key.read(code))
+    """Show which consent form you signed for your trial, and whether a newer form or a new code is waiting."""
+    key = participant_key.read(code)
+    participant_id, participant = await queries.participant_for_key(session, key)
     progress, now_ms = await queries.course(session, participant.trial), await session.tip_ms()
     current_form, forms = (
         documents.in_force(progress, now_ms),
@@ -211,6 +212,19 @@ async def mine(session: Session, code: CodeArgument) -> Answer:
     message = f"You have signed form {participant.form}."
     if participant.state == "left":
         return Answer(json_output, "You have left the trial. No more data is collected about you.")
+    replacement = await queries.waiting_replacement(session, participant_id)
+    if replacement is not None and key.signing.public in (replacement.key, participant.key):
+        json_output["new_code_from_ms"] = replacement.ready_ms
+        message += f" Your site has issued a new code. {output.waiting_code(replacement)}"
+        if key.signing.public == participant.key:
+            message += " If you did not ask for it, run `consilium trials veto`."
+    elif key.signing.public != participant.key:
+        json_output["is_code_valid"] = False
+        message = (
+            f"This code is no longer valid. Another code has signed form {participant.form} for you. If you did not "
+            "ask for a new code, tell the trial's ethics committee."
+        )
+        return Answer(json_output, message)
     if current_form is not None and current_form.form != participant.form:
         document_digest = forms[current_form.form].document.hex()
         json_output |= {
@@ -251,7 +265,27 @@ async def renew(session: Session, code: CodeArgument, form: FormOption = None) -
         participant=participant_id,
     )
     transaction = await carry(session.rpc, [signed_consent])
-    return Answer({"form": form, **committed(transaction)}, f"you have consented to form {form}")
+    json_output = {"form": form, **committed(transaction)}
+    replacement = await queries.waiting_replacement(session, participant_id)
+    if replacement is not None and replacement.key == key.signing.public:
+        json_output["valid_from_ms"] = replacement.ready_ms
+        return Answer(json_output, f"You have signed form {form}. {output.waiting_code(replacement)}")
+    return Answer(json_output, f"you have consented to form {form}")
+
+
+@app.command("veto", epilog=example("consilium trials veto TRIAL-… --node https://node.example"))
+@unsigned
+async def veto(session: Session, code: CodeArgument) -> Answer:
+    """Cancel a new participant code that your site has issued without your request, and keep your own."""
+    key = participant_key.read(code)
+    participant_id, _ = await queries.participant_for_key(session, key)
+    replacement = await queries.waiting_replacement(session, participant_id)
+    if replacement is None:
+        raise version_2.NO_REPLACEMENT(participant_id.hex())
+    until_ms = await session.tip_ms() + DAY_MS
+    signed_veto = key.veto(session.chain_id, replacement.key, until_ms=until_ms, participant=participant_id)
+    transaction = await carry(session.rpc, [signed_veto])
+    return Answer(committed(transaction), "the new code is cancelled, and your code stays valid")
 
 
 @app.command("leave", epilog=example("consilium trials leave TRIAL-… --node https://node.example"))

@@ -25,6 +25,7 @@ from consilium.appkit import (
     require_owner,
     signed,
     variant,
+    when,
 )
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import output, parsers
@@ -157,6 +158,11 @@ async def consent(
         f"{name} has consented to form {form}, with the id {participant_id.hex()}. Their private participant code: "
         f"{key.code}"
     )
+    if replacement := await queries.waiting_replacement(session, participant_id):
+        json_output["valid_from_ms"] = replacement.ready_ms
+        message = (
+            f"{name} has signed form {form}. {output.waiting_code(replacement)} The new code: {key.code}"
+        )
     return Answer(json_output, message)
 
 
@@ -291,7 +297,7 @@ async def people(
         names = {participant_id: person.name for participant_id, person in site_log.people.items()}
         accounts = site_log.accounts_of(names)
     await parsers.log_read(session, chosen, accounts)
-    ledger_participants = await session.states(PARTICIPANTS, list(names)) if names else []
+    ledger_participants = await queries.find_participants(session, list(names), is_for_site=True)
     rows = [
         (participant_id, names[participant_id], participant)
         for participant_id, participant in zip(names, ledger_participants, strict=True)
@@ -410,9 +416,13 @@ async def hand_over(
     """
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
         for name in who:
-            await client.consent(
-                session, data_entry.own_consent(site_log, parsers.participant_id(site_log, name))
-            )
+            participant_id = parsers.participant_id(site_log, name)
+            await client.consent(session, data_entry.own_consent(site_log, participant_id))
+    if replacement := await queries.waiting_replacement(session, participant_id):
+        return Answer(
+            {"handed_over": len(who), "valid_from_ms": replacement.ready_ms},
+            f"{len(who)} participants can use their own codes from {when(replacement.ready_ms)}",
+        )
     return Answer({"handed_over": len(who)}, f"{len(who)} participants now use their own codes")
 
 

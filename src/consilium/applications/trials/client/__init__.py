@@ -38,6 +38,7 @@ from consilium.applications.trials.contract import (
     randomisation,
     recruitment,
     trial,
+    version_2,
 )
 from consilium.applications.trials.contract.trial import Apart, Drawing, number_key
 from consilium.applications.trials.database.store import Asked, Batch, SiteLog
@@ -63,6 +64,7 @@ from consilium.client import (
     Session,
     carried,
     carry,
+    contract_version,
     deposits,
     erased_patients,
     letter_digest,
@@ -83,7 +85,10 @@ TEXT: Final[MediaType] = "text/plain"
 numbers: Final = national_identifiers
 """An alias for `national_identifiers`, which was called `numbers` in release ef180154."""
 
-_RULES: Final = Registry((*registry.CONTRACTS, contract.CONTRACT))
+_RULES_BY_VERSION: Final = {
+    trials_contract.version: Registry((*registry.CONTRACTS, trials_contract))
+    for trials_contract in (contract.CONTRACT, version_2.CONTRACT)
+}
 
 
 # --- the sponsor ------------------------------------------------------------------------------------------------------
@@ -395,6 +400,8 @@ async def revoke(session: Session, which: bytes, paper: documents.Kind, version:
 async def consent(session: Session, signed: Carried[participants.Consent]) -> Committed:
     """Submit a participant's signed consent. Only their site can submit the first one.
 
+    A consent with a new key counts only after a waiting period, which `queries.waiting_replacement` returns.
+
     Args:
         signed: The consent that the participant signed.
 
@@ -422,6 +429,22 @@ async def leave(session: Session, signed: Carried[participants.Leave]) -> Commit
             `carried.used_already`, `trials.left`, and as `Session.submit`.
     """
     await _dry_run(session, "leave", signed.body)
+    return await _relay(session, signed)
+
+
+async def veto(session: Session, signed: Carried[version_2.Veto]) -> Committed:
+    """Relay a participant's signed veto against the replacement of their key. Any network member can do this.
+
+    Args:
+        signed: The veto that the participant signed with their current key.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.no_replacement`, `carried.*`, and as `Session.submit`.
+    """
+    await _dry_run(session, "veto", signed.body)
     return await _relay(session, signed)
 
 
@@ -931,7 +954,10 @@ async def _relay(session: Session, signed_operation: Carried[Any]) -> Committed:
 async def _dry_run(session: Session, operation_name: str, body: codec.Wire) -> None:
     """Dry-run an operation that carries personal data or a seed, because a rejected transaction stays in the chain."""
     operations = [registry.operation(f"trials.{operation_name}", body)]
-    await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
+    now_ms = await session.tip_ms()
+    version = await contract_version(session, "trials", now_ms)
+    rules = _RULES_BY_VERSION.get(version, _RULES_BY_VERSION[version_2.CONTRACT.version])
+    await rehearse(session, rules, operations, CertifiedState(session.rpc), now_ms)
 
 
 async def _submit_with_private_data(

@@ -218,7 +218,7 @@ async def _load_site_participant(
     session: Session, participant_id: bytes
 ) -> tuple[participants.Participant, Course, int]:
     """Return a participant of this site, the progress of their unlocked trial, and the current block time."""
-    ledger_participant = await queries.participant(session, participant_id)
+    ledger_participant = await queries.participant(session, participant_id, is_for_site=True)
     if ledger_participant.site != session.identity:
         raise NOT_YOURS(f"their site is {ledger_participant.site.hex()}")
     progress = await queries.course(session, ledger_participant.trial)

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from consilium.applications.trials import contract as contract
-from consilium.applications.trials.contract import data, documents, participants, randomisation, trial
+from consilium.applications.trials.contract import (
+    data,
+    documents,
+    participants,
+    randomisation,
+    trial,
+    version_2,
+)
 from consilium.applications.trials.contract.data import Reaction, TrialBatch
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course, Site, Trial, number_key
@@ -70,9 +80,7 @@ async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
         Refused: `rpc.behind` if the node's history starts after some of them.
     """
     participant_ids = await subjects(session, which, participants.CONSENTED.name, 0)
-    ledger_participants = (
-        await session.states(participants.PARTICIPANTS, participant_ids) if participant_ids else []
-    )
+    ledger_participants = await find_participants(session, participant_ids)
     participants_by_id = {
         participant_id: ledger_participant
         for participant_id, ledger_participant in zip(participant_ids, ledger_participants, strict=True)
@@ -86,9 +94,36 @@ async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
     return participants_by_id
 
 
-async def participant(session: Session, participant_id: bytes) -> Participant:
-    """Return a participant. Raises `trials.no_consent` if they never consented."""
-    ledger_participant = await session.state(participants.PARTICIPANTS, participant_id)
+async def find_participants(
+    session: Session, participant_ids: Sequence[bytes], *, is_for_site: bool = False
+) -> list[Participant | None]:
+    """Return participants with their current keys and consents, and None for each id that has never consented.
+
+    With `is_for_site`, a form that a new key has signed counts immediately. The site saw that signature, and its
+    visits must go on during the waiting period.
+    """
+    if not participant_ids:
+        return []
+    # The replacements come first, because completing one deletes it and changes the participant.
+    replacements = await session.states(version_2.REPLACEMENTS, participant_ids)
+    found_participants = await session.states(participants.PARTICIPANTS, participant_ids)
+    now_ms = await session.tip_ms() if any(replacements) else 0
+    for index, (stored, replacement) in enumerate(zip(found_participants, replacements, strict=True)):
+        if stored is not None and replacement is not None:
+            form = max(stored.form, replacement.form) if is_for_site else stored.form
+            found_participants[index] = version_2.as_of(replace(stored, form=form), replacement, now_ms)
+    return found_participants
+
+
+async def waiting_replacement(session: Session, participant_id: bytes) -> version_2.KeyReplacement | None:
+    """Return the participant's new key if its waiting period has not ended, and otherwise None."""
+    replacement = await session.state(version_2.REPLACEMENTS, participant_id)
+    return replacement if replacement is not None and await session.tip_ms() < replacement.ready_ms else None
+
+
+async def participant(session: Session, participant_id: bytes, *, is_for_site: bool = False) -> Participant:
+    """Return a participant as `find_participants` does. Raises `trials.no_consent` if they never consented."""
+    (ledger_participant,) = await find_participants(session, [participant_id], is_for_site=is_for_site)
     if ledger_participant is None:
         raise participants.NO_CONSENT(f"{participant_id.hex()} has not signed a consent form")
     return ledger_participant

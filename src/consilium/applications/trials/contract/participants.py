@@ -61,7 +61,8 @@ class Consent(codec.Wire, frozen=True):
     """`trials.consent`: a participant or their representative consents to one version of the form.
 
     The site submits the first consent, and any member can relay a later one. Only the site can submit one with a
-    new `key`, for a participant who lost their code or has come of age.
+    new `key`, for a participant who lost their code or has come of age. From version 2, that consent and key count
+    only after a waiting period, in which the old key can veto them.
     """
 
     trial: fields.Id
@@ -260,17 +261,17 @@ def leave(body: Leave, context: OperationContext) -> None:
     participant = require_participant(context.state, body.participant)
     signed_body = msgspec.structs.replace(body, act=None)
     carried.require(body.act, "trials.leave", signed_body, participant.key, context, once=False)
-    _withdraw(body.participant, participant, context)
+    withdraw(body.participant, participant, context)
 
 
 def discharge(body: Discharge, context: OperationContext) -> None:
     """Execute `trials.discharge`: withdraw a participant at the site's request. `Discharge` describes the rules."""
     participant = require_participant(context.state, body.participant)
     require_sender(context, participant.site, "site")
-    _withdraw(body.participant, participant, context)
+    withdraw(body.participant, participant, context)
 
 
-def _withdraw(participant_id: bytes, participant: Participant, context: OperationContext) -> None:
+def withdraw(participant_id: bytes, participant: Participant, context: OperationContext) -> None:
     """Withdraw a participant, so that no further data or allocation is added for them."""
     if participant.state == "left":
         raise LEFT(f"at {participant.since_ms} ms")

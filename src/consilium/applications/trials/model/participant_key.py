@@ -10,7 +10,7 @@ from typing import Final
 
 from nacl.utils import random
 
-from consilium.applications.trials.contract import participants
+from consilium.applications.trials.contract import participants, version_2
 from consilium.applications.trials.errors import BAD_CODE
 from consilium.client import Carried, carried
 from consilium.formats import secret_codes
@@ -67,6 +67,13 @@ class ParticipantKey:
         """Sign a withdrawal from the trial, which needs no reason."""
         body = participants.Leave(participant or self.participant, carried.UNSIGNED)
         return carried.sign(self.signing, chain_id, "trials.leave", body, not_after_ms=until_ms)
+
+    def veto(
+        self, chain_id: bytes, new_key: bytes, *, until_ms: int, participant: bytes | None = None
+    ) -> Carried[version_2.Veto]:
+        """Sign a veto against the replacement of this key by the public key `new_key`."""
+        body = version_2.Veto(participant or self.participant, new_key, carried.UNSIGNED)
+        return carried.sign(self.signing, chain_id, "trials.veto", body, not_after_ms=until_ms)
 
     def __repr__(self) -> str:
         return "Slip(…)"

@@ -1,7 +1,7 @@
 // The coordinator's worklist ("#/participants"), a new consent ("#/participants/new") and one participant ("#/participants/ID").
 
 import { html, nothing } from "lit";
-import { actionButton, backLink, form, isoDay, keyFigures, number, t, tag, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { actionButton, backLink, form, formatTime, isoDay, keyFigures, number, t, tag, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { qr } from "consilium-web/portal/parts/qr.js";
 import { participantView } from "./participant-view.ts";
 import { consentTag, consentText, type Detail, nameOf, type Participant, taskText, titleOf, type Trial } from "./rows.ts";
@@ -111,9 +111,9 @@ class ParticipantsPage extends WorkPage {
     return participantView(detail, {
       may: (permission) => this.may(permission),
       post: async (action, body, key) => {
-        const { code } = await this.api.post<{ code?: string | null }>(`participants/${id}/${action}`, body, key);
+        const { code, valid_from_ms: validFromMs } = await this.api.post<{ code?: string | null; valid_from_ms?: number | null }>(`participants/${id}/${action}`, body, key);
         if (code) this.#issued = { id, name, code };
-        await this.refresh(t(`participants.done.${action}`));
+        await this.refresh(validFromMs ? t("participants.done.newCode", { time: formatTime(validFromMs) }) : t(`participants.done.${action}`));
       },
     });
   }

@@ -5,7 +5,7 @@ Each action first checks what is already recorded, so a retry after a lost respo
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Container, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from datetime import date, datetime, time
 from typing import Annotated, Final
@@ -72,10 +72,14 @@ class RenewedConsent(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Consented(Struct, frozen=True):
-    """The participant's id and, if it is new, the secret code that the site must hand to them."""
+    """The participant's id and, if it is new, the secret code that the site must hand to them.
+
+    `valid_from_ms` is set if the consent was signed with a new code, which counts only from that time on.
+    """
 
     id: str
     code: str | None
+    valid_from_ms: int | None = None
 
 
 class Enrolment(Struct, frozen=True, forbid_unknown_fields=True):
@@ -202,6 +206,7 @@ async def renew_consent(context: Context, request: Request) -> Response:
         form_version = queries.form_to_sign(
             await queries.course(session, participant.trial), body.form, now_ms
         )
+        replacement = None
         if body.new_code and await _awaits_hand_over(context, log, participant_id, now_ms):
             # This consent stays off the ledger for now, because its date would reveal a birthday.
             key = await data_entry.grown(
@@ -209,8 +214,13 @@ async def renew_consent(context: Context, request: Request) -> Response:
             )
         else:
             data_entry.require_own_consent(log, participant_id, now_ms)
-            key = _new_key(context) if body.new_code else _scanned_key(body.code, participant)
-            if (participant.key, participant.form) != (key.signing.public, form_version):
+            replacement = await queries.waiting_replacement(session, participant_id)
+            on_ledger = await queries.participant(session, participant_id)
+            signed_forms = {on_ledger.key: on_ledger.form}
+            if replacement is not None:
+                signed_forms[replacement.key] = replacement.form
+            key = _new_key(context) if body.new_code else _scanned_key(body.code, signed_forms)
+            if signed_forms.get(key.signing.public) != form_version:
                 until_ms = now_ms + DAY_MS
                 signed_consent = key.consent(
                     session.chain_id,
@@ -221,8 +231,12 @@ async def renew_consent(context: Context, request: Request) -> Response:
                     participant=participant_id,
                 )
                 await client.consent(session, signed_consent)
+                replacement = await queries.waiting_replacement(session, participant_id)
+        valid_from_ms = (
+            replacement.ready_ms if replacement and replacement.key == key.signing.public else None
+        )
         return Response(
-            Consented(participant_id.hex(), key.code if body.new_code else None),
+            Consented(participant_id.hex(), key.code if body.new_code else None, valid_from_ms),
             patients=log.accounts_of([participant_id]),
         )
 
@@ -242,10 +256,10 @@ async def _awaits_hand_over(context: Context, log: SiteLog, participant_id: byte
     )
 
 
-def _scanned_key(code: str, participant: Participant) -> ParticipantKey:
+def _scanned_key(code: str, public_keys: Container[bytes]) -> ParticipantKey:
     with _at_field("code"):
         key = participant_key.read(code)
-        if key.signing.public != participant.key:
+        if key.signing.public not in public_keys:
             raise BAD_CODE("this is not the participant's current code")
     return key
 

@@ -13,7 +13,7 @@ from consilium.appkit import Context, Request, Response
 from consilium.applications.trials.client import queries, recruiting
 from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.contract.documents import in_force
-from consilium.applications.trials.contract.participants import PARTICIPANTS, Participant
+from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import ADMITTED, SITES, UNKNOWN
 from consilium.applications.trials.database.store import LogPart, SiteLog
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
@@ -144,7 +144,7 @@ async def require_site(context: Context, trial_id: bytes) -> None:
 
 async def own_participant(context: Context, participant_id: bytes) -> Participant:
     """Return a participant of this site. Raises `trials.unknown` for any other id."""
-    participant = await context.session.state(PARTICIPANTS, participant_id)
+    (participant,) = await queries.find_participants(context.session, [participant_id], is_for_site=True)
     if participant is None or participant.site != context.session.identity:
         raise UNKNOWN("this site has no such participant")
     return participant
@@ -177,7 +177,7 @@ async def worklist(context: Context, request: Request) -> Response:
             items_by_participant[participant_id].add(item)
         for participant_id, participant in zip(
             participant_ids,
-            await context.session.states(PARTICIPANTS, participant_ids) if participant_ids else (),
+            await queries.find_participants(context.session, participant_ids, is_for_site=True),
             strict=True,
         ):
             if participant is not None:  # The log names a participant before the ledger has their consent.

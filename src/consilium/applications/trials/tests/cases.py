@@ -14,6 +14,7 @@ from consilium.applications.trials.contract import (
     randomisation as drawing,
     recruitment,
     trial,
+    version_2,
 )
 from consilium.client.operations.identity import carried
 from consilium.contracts.network import documents
@@ -87,6 +88,16 @@ def leaving(key: SigningKey = ANN, whose: SigningKey | None = None) -> Body:
     def signed(world: ContractHarness) -> participants.Leave:
         until_ms = world.time_ms + w.DAY_MS
         return carried.sign(key, world.chain_id, "trials.leave", body, not_after_ms=until_ms).body
+
+    return signed
+
+
+def vetoing(key: SigningKey = ANN, new_key: SigningKey = FRESH) -> Body:
+    body = version_2.Veto(participants.participant_of(ANN.public), new_key.public, carried.UNSIGNED)
+
+    def signed(world: ContractHarness) -> version_2.Veto:
+        until_ms = world.time_ms + w.DAY_MS
+        return carried.sign(key, world.chain_id, "trials.veto", body, not_after_ms=until_ms).body
 
     return signed
 
@@ -251,6 +262,11 @@ CASES: dict[str, list[Case]] = {
     "trials.leave": [
         ("handed in by another member", _after(ENROLLED, WEST, leaving())),
         ("with another key", _after(ENROLLED, SOUTH, leaving(BOB, ANN))),
+    ],
+    "trials.veto": [
+        ("by the current key", _after(ENROLLED, WEST, vetoing(), (SOUTH, consenting(1, FRESH, ANN)))),
+        ("by the new key", _after(ENROLLED, WEST, vetoing(FRESH), (SOUTH, consenting(1, FRESH, ANN)))),
+        ("without a replacement", _after(ENROLLED, WEST, vetoing())),
     ],
     "trials.discharge": [
         ("by the site", _after(ENROLLED, SOUTH, participants.Discharge(enrolling().participant))),

@@ -217,6 +217,10 @@ async def test_consent_on_coming_of_age_is_required_and_stays_off_the_ledger(tmp
             assert care.node.executor.store.tip.height == before
             assert is_quarter_day(data_entry.own_consent(book, own.participant).body.act.not_after)
             await client.consent(care.south, data_entry.own_consent(book, own.participant))
+        assert (await queries.participant(care.north, own.participant)).key == own.signing.public
+        await care.pass_time(3 * DAY_MS + 60_000)
+        assert (await queries.participant(care.north, own.participant)).key == adult.signing.public
+        assert await queries.waiting_replacement(care.north, own.participant) is None
         assert (
             await code_of(client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care))))
             == "carried.bad_signature"

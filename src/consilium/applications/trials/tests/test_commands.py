@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from consilium.applications.trials import client
-from consilium.applications.trials.cli import queries, site
+from consilium.applications.trials.cli import queries, queries as participant_commands, site
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.tests.client_fixtures import begun, enrolled
@@ -74,6 +74,31 @@ def test_consent_with_lost_option_issues_a_new_participant_code() -> None:
     shutil.rmtree("site.book.database")
     made = Site(prepare).run(site.app, *typed, "--lost")
     assert participant_key.read(made["code"]).participant.hex() != made["participant"]
+    assert made["valid_from_ms"] > 0
+
+
+def test_a_participant_sees_and_vetoes_a_code_that_she_did_not_ask_for() -> None:
+    own_key, new_key = participant_key.new(), participant_key.new()
+
+    async def prepare(care: MemoryNetwork) -> None:
+        trial, site_session, until_ms = await begun(care), care.south, later(care)
+        for key in (own_key, new_key):
+            signed_consent = key.consent(
+                site_session.chain_id,
+                trial,
+                site_session.identity,
+                1,
+                until_ms=until_ms,
+                participant=own_key.participant,
+            )
+            await client.consent(site_session, signed_consent)
+
+    def run(verb: str, key: participant_key.ParticipantKey, status: int = 0) -> Any:
+        return Site(prepare).run(participant_commands.app, verb, key.code, status=status)
+
+    assert run("mine", own_key)["new_code_from_ms"] > 0
+    assert run("veto", new_key, status=1)["error"]["code"] == "carried.bad_signature"
+    assert run("veto", own_key)["height"] > 0
 
 
 def test_importing_a_malformed_file_fails_before_anything_is_written() -> None:

@@ -4,11 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.trials.contract import data, documents, participants, randomisation, trial
+from consilium.applications.trials import contract
+from consilium.applications.trials.contract import (
+    data,
+    documents,
+    participants,
+    randomisation,
+    trial,
+    version_2,
+)
 from consilium.applications.trials.tests import cases
 from consilium.applications.trials.tests.cases import ANN, BOB, FRESH, TRIAL
+from consilium.contracts.registry import CONTRACTS, Registry
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, SOUTH, WEST, ContractHarness
+
+WAIT_MS = 3 * w.DAY_MS
 
 
 def lived(*steps) -> ContractHarness:
@@ -61,8 +72,62 @@ def test_only_the_site_can_replace_a_participants_key(world: ContractHarness) ->
     stolen = cases.consenting(1, FRESH, ANN)
     assert world.refused(NORTH, stolen(world)) == "trials.not_yours"
     go(world, (SOUTH, stolen))
+    world.time_ms += WAIT_MS
     assert world.refused(SOUTH, cases.leaving(ANN)(world)) == "carried.bad_signature"
     go(world, (WEST, cases.leaving(FRESH, ANN)))
+
+
+def with_replacement_and_second_form(world: ContractHarness) -> None:
+    """Enrol Ann, enforce a second form, and let her site sign that form with a new key."""
+    go(world, (SOUTH, cases.consenting()), (SOUTH, cases.enrolling()))
+    go(world, *cases.SECOND, (SOUTH, cases.approving("form", 2)), (NORTH, cases.ENFORCE))
+    world.time_ms = cases.ENFORCE.again_by_ms
+    go(world, (SOUTH, cases.consenting(2, FRESH, ANN)))
+
+
+def test_a_new_keys_consent_counts_only_after_the_waiting_period(world: ContractHarness) -> None:
+    with_replacement_and_second_form(world)
+    ready_ms = world.time_ms + WAIT_MS
+    world.time_ms = ready_ms - 3 * w.STEP_MS
+    go(world, (WEST, cases.consenting(2, FRESH, ANN)))  # Signing again does not restart the period.
+    assert world.refused(SOUTH, cases.randomising()) == "trials.no_consent"
+    go(world, (SOUTH, cases.randomising()))
+    assert world.time_ms == ready_ms
+    assert world.refused(WEST, cases.vetoing()(world)) == "trials.no_replacement"
+
+
+def test_the_old_key_can_veto_its_replacement(world: ContractHarness) -> None:
+    with_replacement_and_second_form(world)
+    assert world.refused(SOUTH, cases.vetoing(FRESH)(world)) == "carried.bad_signature"
+    veto = cases.vetoing()(world)
+    go(world, (WEST, veto), (SOUTH, cases.consenting(2, BOB, ANN)))
+    assert world.refused(WEST, veto) == "trials.no_replacement"
+    go(world, (WEST, cases.vetoing(new_key=BOB)))
+    world.time_ms += WAIT_MS
+    assert world.refused(SOUTH, cases.randomising()) == "trials.no_consent"
+    assert world.refused(WEST, cases.leaving(FRESH, ANN)(world)) == "carried.bad_signature"
+    go(world, (WEST, cases.leaving()))
+
+
+@pytest.mark.parametrize("key", [ANN, FRESH], ids=["old", "new"])
+def test_either_key_can_withdraw_during_the_waiting_period(world: ContractHarness, key) -> None:
+    with_replacement_and_second_form(world)
+    assert world.refused(WEST, cases.leaving(BOB, ANN)(world)) == "carried.bad_signature"
+    go(world, (WEST, cases.leaving(key, ANN)))
+    world.time_ms += WAIT_MS
+    participant_id = participants.participant_of(ANN.public)
+    participant = version_2.as_of(
+        participants.require_participant(world.state, participant_id),
+        version_2.REPLACEMENTS.get(world.state, participant_id),
+        world.time_ms,
+    )
+    assert (participant.state, participant.key) == ("left", key.public)
+
+
+def test_version_1_still_replaces_a_key_immediately(world: ContractHarness) -> None:
+    world.registry = Registry((*CONTRACTS, contract.CONTRACT))
+    go(world, (SOUTH, cases.consenting()), (SOUTH, cases.consenting(1, FRESH, ANN)))
+    assert world.refused(SOUTH, cases.leaving(ANN)(world)) == "carried.bad_signature"
 
 
 def test_an_old_consent_cannot_be_replayed(world: ContractHarness) -> None:

@@ -122,9 +122,13 @@ async def test_coordinator_routes_take_a_participant_from_consent_to_withdrawal(
         await wait_until_visible(*cluster.clients)
         assert (await row())["consent"] == "due"
         await post(f"{own}/consent", {"form": 2, "code": participant_key.new().code}, 422)
-        code = (await post(f"{own}/consent", {"form": 2, "new_code": True})).json["code"]
-        await post(f"{own}/consent", {"form": 2, "code": made["code"]}, 422)
-        await post(f"{own}/consent", {"form": 2, "code": code})
+        replaced = (await post(f"{own}/consent", {"form": 2, "new_code": True})).json
+        repeated = (await post(f"{own}/consent", {"form": 2, "code": replaced["code"]})).json
+        assert repeated["valid_from_ms"] == replaced["valid_from_ms"] > await sponsor.tip_ms()
+        assert (await row())["consent"] == "current"
+        assert (await queries.participant(cluster.session(0), bytes.fromhex(made["id"]))).form == 1
+        code = made["code"]
+        assert (await post(f"{own}/consent", {"form": 2, "code": code})).json["valid_from_ms"] is None
         assert (await row())["consent"] == "current"
 
         # The consent of a participant who has come of age stays off the ledger, even if it is repeated.

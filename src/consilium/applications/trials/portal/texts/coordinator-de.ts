@@ -107,6 +107,7 @@ export default {
   "participants.withdrawSure": "{name} scheidet endgültig aus, die bisherigen Daten bleiben erhalten",
   "participants.withdrawNow": "Teilnahme endgültig beenden",
   "participants.done.consent": "Die Einwilligung wurde erfasst.",
+  "participants.done.newCode": "Der neue Code und die damit erteilte Einwilligung gelten ab {time}. Bis dahin kann die Person mit dem alten Code widersprechen.",
   "participants.done.enrolment": "Die Person wurde eingeschlossen.",
   "participants.done.randomisation": "Die Person wurde randomisiert.",
   "participants.done.entries": "Die Werte wurden gespeichert.",

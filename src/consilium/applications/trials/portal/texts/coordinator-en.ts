@@ -107,6 +107,7 @@ export default {
   "participants.withdrawSure": "{name} leaves the trial permanently, and the existing data is kept",
   "participants.withdrawNow": "Withdraw the participant",
   "participants.done.consent": "The consent was recorded.",
+  "participants.done.newCode": "The new code and its consent count from {time}. Until then, the old code can veto them.",
   "participants.done.enrolment": "The participant was enrolled.",
   "participants.done.randomisation": "The participant was randomised.",
   "participants.done.entries": "The values were saved.",
