@@ -1,7 +1,7 @@
 """A Kubernetes control plane on loopback: etcd, the API server and the controllers that create pods.
 
 There is no scheduler and no kubelet. The API server validates and admits each pod, but no container starts.
-The programs are in conda-forge's packages etcd, kubernetes-server, kubernetes-client and kubernetes-helm.
+`.ci/install-tools FOLDER --kubernetes` installs the programs from conda-forge.
 """
 
 from __future__ import annotations

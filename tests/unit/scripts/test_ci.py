@@ -50,6 +50,10 @@ TOOLS = [
     "pgbouncer",
     "Orthanc",
     "helm",
+    "kubectl",
+    "etcd",
+    "kube-apiserver",
+    "kube-controller-manager",
     "cargo",
     "tesseract",
     "openssl",
@@ -192,12 +196,12 @@ def test_the_programs_that_the_ci_steps_run_exist_in_the_project() -> None:
     assert [name for name in PROGRAMS if name[:2] != ".." and not os.access(PROJECT / name, os.X_OK)] == []
 
 
-@pytest.mark.parametrize("absent", [None, "chromium-headless-shell", "promtool", "helm", "mvn"])
+@pytest.mark.parametrize("absent", [None, "chromium-headless-shell", "promtool", "helm", "etcd", "mvn"])
 def test_ci_reports_a_tool_that_cannot_be_installed(tmp_path: Path, absent: str | None) -> None:
     """PATH holds only stand-ins, so every installation fails."""
     for tool in {*TOOLS, "mkdir"} - {absent}:
         write_script(tmp_path / "bin" / tool, "")
-    command = [BASH, PROJECT / ".ci" / "install-tools", tmp_path]
+    command = [BASH, PROJECT / ".ci" / "install-tools", tmp_path, "--kubernetes"]
     done = subprocess.run(command, env={"PATH": str(tmp_path / "bin")}, capture_output=True, text=True)
     assert done.returncode == (1 if absent else 0)
     assert (f"could not be installed: {absent}." in done.stderr) == bool(absent)

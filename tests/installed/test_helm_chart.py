@@ -5,18 +5,19 @@ not cover the image, the probes, volume permissions or network traffic.
 """
 
 import json
-import subprocess
+import shutil
 from uuid import uuid4
 
 import pytest
+import yaml
 
 from consilium.config.loader import load_config, write_config
 from consilium.config.strict import gateway_problems, node_problems
-from tests.support.copying import RECENT_RELEASES
+from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES, released
 from tests.support.deployed import DEPLOY
 from tests.support.servers.kubernetes import control_plane
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.timeout(600)]
 
 CHART = DEPLOY / "helm" / "consilium"
 KINDS = "statefulsets,deployments,cronjobs,services,poddisruptionbudgets,pods"
@@ -92,7 +93,8 @@ class Release:
 
         def admitted_pods():
             objects = self.objects("pods,events")
-            assert [item["message"] for item in objects if "forbidden" in item.get("message", "")] == []
+            refusals = [item["message"] for item in objects if "forbidden" in item.get("message", "")]
+            assert not refusals, "\n".join(refusals)
             pods = [
                 item["spec"]
                 for item in objects
@@ -111,6 +113,10 @@ class Release:
 @pytest.fixture
 def release(cluster):
     return Release(cluster)
+
+
+def chart_of(commit):
+    return released(commit).parent / "deploy" / "helm" / "consilium"
 
 
 def config_of(container, folder):
@@ -179,13 +185,44 @@ def test_the_environment_keeps_numbers_and_lists_and_overrides_the_charts_variab
 
 @pytest.mark.parametrize("commit", RECENT_RELEASES)
 def test_the_released_chart_can_be_upgraded(release, commit, tmp_path):
-    archive = subprocess.check_output(["git", "archive", f"{commit}:deploy/helm"], cwd=DEPLOY.parent)
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
     release.kubectl("delete", "quota", "quota")  # The released chart's init container requests no resources.
-    release.deploy({}, tmp_path / "consilium")
+    release.deploy({}, chart_of(commit))
     release.pods("consilium")
     release.deploy({"image": {"tag": "next"}})
     # The StatefulSet keeps its old policy, under which it does not replace a pod that is not ready.
     release.kubectl("delete", "pod", "st-anna-0", "--ignore-not-found")
     (pod,) = release.pods("consilium", image=":next")
     assert config_of(pod["containers"][0], tmp_path).node.strict is (commit != "ac0df590")
+
+
+def test_the_previous_chart_with_every_option_is_upgraded_and_keeps_its_volumes(release):
+    def claim_ids():
+        return {claim["metadata"]["name"]: claim["metadata"]["uid"] for claim in release.objects("pvc")}
+
+    values = {**EVERYTHING, "image": {}}  # Each chart then uses the image of its own version.
+    release.deploy(values, chart_of(PREVIOUS_RELEASE))
+    release.pods("consilium", image=":0.5.0")
+    release.pods("consilium-gateway", 2, image=":0.5.0")
+    claims_before = claim_ids()
+    release.deploy(values)
+    image_tag = ":" + yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+    assert image_tag != ":0.5.0"
+    release.pods("consilium", image=image_tag)
+    # No gateway ever becomes ready here, so the rolling update would wait after the first one.
+    release.kubectl("delete", "pod", "st-anna-fhir-0", "--ignore-not-found")
+    release.pods("consilium-gateway", 2, image=image_tag)
+    release.kubectl("create", "job", "backup-now", "--from=cronjob/st-anna-backup")
+    release.pods("consilium-backup", image=image_tag)
+    assert len(claims_before) == 3
+    assert claim_ids() == claims_before
+
+
+def test_a_pod_template_that_the_restricted_level_refuses_fails_both_checks(release, tmp_path):
+    """The server accepts such a StatefulSet with only a warning, and refuses its pod later."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    template = chart / "templates" / "statefulset.yaml"
+    template.write_text(template.read_text().replace("runAsNonRoot: true", "runAsNonRoot: false"))
+    with pytest.raises(AssertionError, match=r"would violate PodSecurity.*runAsNonRoot"):
+        release.deploy({}, chart)
+    with pytest.raises(AssertionError, match=r"violates PodSecurity.*runAsNonRoot"):
+        release.pods("consilium")
