@@ -12,6 +12,7 @@ from consilium.appkit import plugins
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
+from consilium.config.node_key_file import open_node_key
 from consilium.config.simulated_clock import node_clock
 from consilium.consensus.limits import ReplicaConfig
 from consilium.consensus.promise import STALE_LOG, Promise
@@ -38,7 +39,7 @@ from consilium.node.stores.milestone import predates_milestone
 from consilium.node.stores.promises import VoteLogWriter, promise_owner, recall
 from consilium.node.sync.snapshots import SnapshotSettings, StagingFolder
 from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms, wall_ns
-from consilium.runtime.files import load_node_key, load_token
+from consilium.runtime.files import load_token
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.chain import ChainStore
@@ -89,8 +90,8 @@ def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -
     table_of(config)  # Report a mistake in the table now, rather than during the next import.
     genesis = read_genesis(config)
     node_key.finish(config)
-    key = load_node_key(config.key_path)
     wallet = InstitutionWallet.of(config) if config.custodian.wallet_file else None
+    key = open_node_key(config, wallet)
     stores = open_node_stores(config, promise_owner(genesis.chain_id, key.public), stack)
     # Open the stores first, because they give the clearest error for a wrong genesis file.
     test_clock = node_clock(config, genesis.chain_id)

@@ -15,6 +15,7 @@ import structlog
 
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, with_ports, write_ports
+from consilium.config.node_key_file import encrypt_if_configured
 from consilium.config.reload import ConfigReloader
 from consilium.config.sections import HISTORY_FILE
 from consilium.config.strict import require_safe_node
@@ -73,6 +74,8 @@ async def run_node(
         with ExitStack() as stack:
             await asyncio.to_thread(require_safe_node, config)
             resources = await asyncio.to_thread(open_parts, config, stores, stack)
+            for key_path in (config.key_path, node_key.pending_key_path(config)):
+                await asyncio.to_thread(encrypt_if_configured, config, resources.wallet, key_path)
             node = _Node(config, resources, mesh, reloads)
             config = await node.run(stop)
         if (height := node.key_switch_height) is not None:

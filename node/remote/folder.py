@@ -99,7 +99,7 @@ def convert(config: Config, wallet: Wallet, database: Database) -> None:
 
 
 def _open(config: Config, stack: ExitStack) -> disk.Stores:
-    owner = promise_owner(disk.read_genesis(config).chain_id, files.load_node_key(config.key_path).public)
+    owner = promise_owner(disk.read_genesis(config).chain_id, files.load_node_public_key(config.key_path))
     return disk.open_stores(config, owner, stack)
 
 

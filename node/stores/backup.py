@@ -23,6 +23,7 @@ from consilium.config import unconfirmed_periods
 from consilium.config.backup_status import EARLIER_ERASURES_FILE
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.loader import Config
+from consilium.config.node_key_file import open_node_key
 from consilium.config.sections import HISTORY_FILE, PORTS_FILE
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
@@ -41,7 +42,7 @@ from consilium.node.stores.encryption import VAULT, with_encryption
 from consilium.node.stores.migration import KINDS, OLD_TIP_FORMAT, OldTip
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime import disk_errors
-from consilium.runtime.files import NAMES_OF_DISKS, load_node_key, names_in, sync_folder
+from consilium.runtime.files import NAMES_OF_DISKS, load_node_public_key, names_in, sync_folder
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.height import TIP_BYTES_MAX, Tip
@@ -80,7 +81,7 @@ def backup(stores: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> It
 
 def backup_stopped(config: Config, now_ms: int) -> Iterator[bytes]:
     """Yield a backup of a stopped node. Raises Refused `store.locked` if it is running, `store.*`, `config.*`."""
-    genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
+    genesis, key = disk.read_genesis(config), open_node_key(config)
     with ExitStack() as stack:
         stores = disk.open_stores(config, promise_owner(genesis.chain_id, key.public), stack)
         yield from backup(stores, genesis, key, now_ms)
@@ -97,11 +98,11 @@ def restore(
     On failure it leaves nothing behind, and raises Refused `backup.*`, `store.exists`, `store.corrupt`,
     `store.newer_format`, `store.older_format`, `store.wrong_chain`, `rules.missing` or `config.*`.
     """
-    genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
+    genesis, public_key = disk.read_genesis(config), load_node_public_key(config.key_path)
     disk.install_restored(config)
     _require_vacant(config.data_dir)
     reader = BackupReader(source)
-    _check_head(reader.head, genesis, key)
+    _check_head(reader.head, genesis, public_key)
     staging_folder, is_new_folder = config.data_dir / RESTORING_FOLDER, not config.data_dir.exists()
     shutil.rmtree(staging_folder, ignore_errors=True)  # Remove the remains of a killed restore.
     try:
@@ -127,7 +128,7 @@ def install_stores(
     Return the digests of the envelopes that are missing or damaged. They do not fail the restore, because an erasure
     since the backup deletes objects from a bucket, and the node fetches the others from their replicas.
     """
-    genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
+    genesis, public_key = disk.read_genesis(config), load_node_public_key(config.key_path)
     disk.migrate_folders(staging_folder, lambda count, _: progress("heights rewritten", count))
     missing_envelopes = _check_restored(config, staging_folder, genesis, head, progress, warn)
     if (
@@ -138,7 +139,7 @@ def install_stores(
             f"{len(missing_envelopes)} envelopes are damaged, including {missing_envelopes[0].hex()}",
         )
     PromiseStore(
-        staging_folder / disk.PROMISE_FOLDER, promise_owner(genesis.chain_id, key.public), create=True
+        staging_folder / disk.PROMISE_FOLDER, promise_owner(genesis.chain_id, public_key), create=True
     ).close()
     _put_in_place(staging_folder, config)
     return missing_envelopes
@@ -150,9 +151,9 @@ def check_stores(config: Config, progress: Progress = lambda unit, count: None) 
 
     Raises Refused `store.*`, `promise.*`, `config.*`.
     """
-    genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
+    genesis, public_key = disk.read_genesis(config), load_node_public_key(config.key_path)
     with ExitStack() as stack:
-        disk.open_stores(config, promise_owner(genesis.chain_id, key.public), stack)
+        disk.open_stores(config, promise_owner(genesis.chain_id, public_key), stack)
     with ExitStack() as stack:
         stores = [LevelKV(config.data_dir / folder) for folder in _FOLDERS]
         for store in stores:
@@ -211,12 +212,12 @@ def _require_vacant(data_dir: Path) -> None:
         )
 
 
-def _check_head(backup_header: Head, genesis: Genesis, key: SigningKey) -> None:
+def _check_head(backup_header: Head, genesis: Genesis, public_key: bytes) -> None:
     if backup_header.chain_id != genesis.chain_id:
         raise Refused(
             "backup.wrong_chain", f"the backup belongs to chain {backup_header.chain_id.hex()[:16]}"
         )
-    if backup_header.node != key.public:
+    if backup_header.node != public_key:
         raise Refused("backup.wrong_node", f"the backup belongs to node {backup_header.node.hex()[:16]}")
     for store_name, backup_format in zip(STORES, backup_header.formats, strict=True):
         store_kind = KINDS[store_name]

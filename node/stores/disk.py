@@ -35,7 +35,7 @@ from consilium.runtime import disk_errors
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.edited_files import read_edited
 from consilium.runtime.files import (
-    load_node_key,
+    load_node_public_key,
     names_in,
     read_secret,
     sync_folder,
@@ -113,7 +113,7 @@ def require_stores(config: Config) -> None:
 
 def _make_stores(config: Config, is_first_join: bool) -> None:
     genesis = read_genesis(config)
-    key = load_node_key(config.key_path)
+    public_key = load_node_public_key(config.key_path)
     outcome = _genesis_outcome(genesis)
     folder = config.data_dir
     with ExitStack() as stack:
@@ -122,7 +122,7 @@ def _make_stores(config: Config, is_first_join: bool) -> None:
         create_chain(chain, genesis_block(genesis), outcome, genesis.validator_set)
         _make_custody_store(config, VAULT_FOLDER)
         _make_custody_store(config, SHARES_FOLDER)
-        owner = promise_owner(genesis.chain_id, key.public)
+        owner = promise_owner(genesis.chain_id, public_key)
         vote_log = PromiseStore(folder / PROMISE_FOLDER, owner, create=True)
         stack.callback(vote_log.close)
         if is_first_join:
@@ -256,7 +256,7 @@ def renew_stores(
     (`runtime.disk_errors`, `store.wrong_chain`, `store.missing`).
     """
     genesis = read_genesis(config)
-    owner = promise_owner(genesis.chain_id, load_node_key(config.key_path).public)
+    owner = promise_owner(genesis.chain_id, load_node_public_key(config.key_path))
     _genesis_outcome(genesis)  # Report missing rules before anything is set aside.
     install_restored(config)
     require_stores(config)

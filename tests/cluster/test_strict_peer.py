@@ -1,6 +1,8 @@
 """An institution without a running node acts through the portal listener of a strict member."""
 
 import logging
+import re
+from contextlib import asynccontextmanager
 
 import pytest
 import structlog
@@ -12,10 +14,11 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE, wallet_path
 from consilium.contracts.network import ballot
 from consilium.ingest.importer import open_chart
-from consilium.runtime.files import load_node_key
+from consilium.runtime.files import load_node_key, read_encrypted_key
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
+from tests.cluster.runbook_fixtures import blocks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 
@@ -33,7 +36,8 @@ def restore_logging():
     structlog.configure(**configuration)
 
 
-async def test_an_institution_replaces_its_lost_node_key_and_attests_an_erasure_after_leaving(tmp_path):
+@asynccontextmanager
+async def network_with_strict_peer(tmp_path):
     with reserve_port("127.0.0.1", 0) as port:
 
         def make_peer_strict(cluster):
@@ -46,9 +50,70 @@ async def test_an_institution_replaces_its_lost_node_key_and_attests_an_erasure_
             change_config(cluster.nodes[PEER].path / CONFIG_FILE, settings, {})
 
         async with LocalCluster(nodes=4, prepare=make_peer_strict) as cluster:
-            desk, listener_url = Desk(cluster, tmp_path), f"http://127.0.0.1:{port}"
-            await replace_lost_node_key(cluster, desk, listener_url)
-            await attest_after_leaving(cluster, desk, listener_url)
+            yield cluster, Desk(cluster, tmp_path), f"http://127.0.0.1:{port}"
+
+
+async def test_an_institution_replaces_its_lost_node_key_and_attests_an_erasure_after_leaving(tmp_path):
+    async with network_with_strict_peer(tmp_path) as (cluster, desk, listener_url):
+        await replace_lost_node_key(cluster, desk, listener_url)
+        await attest_after_leaving(cluster, desk, listener_url)
+
+
+async def test_a_member_with_two_operators_replaces_its_lost_encrypted_node_key_by_the_runbook(tmp_path):
+    async with network_with_strict_peer(tmp_path) as (cluster, desk, listener_url):
+        node, key_path = desk.node(ABSENT), cluster.nodes[ABSENT].config().key_path
+        institution = cluster.institution(ABSENT).identity.hex()
+        additions = []
+        for name in ("anna", "ben"):
+            options = ("--create", "--institution", institution, "--out", desk.file(name))
+            await desk.run("operators", "accept", *desk.by(name), *options)
+            additions += ["--add", desk.file(name)]
+        await desk.run("operators", "declare", "--node", node, *additions)
+
+        # The member encrypts its key, and later loses the file.
+        await desk.run("node", "set", node, "node.encrypt_key=true")
+        await cluster.restart(ABSENT)
+        lost_key = read_encrypted_key(key_path).public
+        await cluster.commit(ABSENT)
+        await cluster.stop_node(ABSENT)
+        key_path.unlink()
+        placeholders = {"PEER": listener_url, "ID": institution}
+
+        async def follow(line, status=0):
+            words = [placeholders.get(word, word) for word in line.split()[1:]]
+            words = [desk.file(word) if word.endswith((".wallet", ".approval")) else word for word in words]
+            words[1:] = [node if word == "node" else word for word in words[1:]]
+            return await desk.run(*words, status=status)
+
+        propose = blocks("Lost node key", "sh")[0][1]
+        error = (await follow(propose, status=1))["error"]
+        assert error["code"] == "operators.approval_needed"
+        assert (await follow(propose, status=1))["error"] == error, "a repetition made another request"
+        placeholders["REQUEST"] = re.search(r"operators sign (\w+)", str(error))[1]
+        ((*signatures, submit),) = blocks("Lost node key with two operators", "sh")
+        for line in signatures:
+            await follow(line)
+        assert "1 of 2" in str(await follow(submit.removesuffix(" --approval ben.approval"), status=1))
+        proposed = await follow(submit)
+        assert await follow(submit) == proposed
+        for index in (0, 1):
+            await desk.run("governance", "vote", proposed["proposal"], "--node", desk.node(index))
+        assert await follow(blocks("Lost node key", "sh")[1][0]) == proposed | {"proposal": None}
+
+        assert read_encrypted_key(key_path).public.hex() == proposed["key"] != lost_key.hex()
+        await cluster.restart(ABSENT)
+        await cluster.stop_node(1)  # The next block needs a vote with the new key.
+        await cluster.commit(ABSENT)
+
+
+async def test_a_running_validator_rotates_its_encrypted_key(tmp_path):
+    async with LocalCluster(nodes=1, settings={"node": {"encrypt_key": True}}) as cluster:
+        desk, key_path = Desk(cluster, tmp_path), cluster.nodes[0].config().key_path
+        old_key = read_encrypted_key(key_path).public
+        rotated = await desk.run("node", "new-key", desk.node(0))
+        assert rotated["retired"] == old_key.hex()
+        assert rotated["key"] == read_encrypted_key(key_path).public.hex()
+        await cluster.commit(0)
 
 
 async def replace_lost_node_key(cluster, desk, listener_url):

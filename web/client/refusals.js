@@ -239,6 +239,8 @@ export default {
   "config.differs": ["The member differs from the file that was last applied to it.", "Run `consilium plan`. Then correct the file, or run `consilium apply`."],
   "config.insecure_file": ["Users other than its owner can read a secret file.", "Run `chmod 600` on it, or give its Secret in Kubernetes `defaultMode: 0400`. Make a new secret if others may have read the old one."],
   "config.invalid_value": ["A configuration key has a value of the wrong type or out of bounds.", "Change the value: the message names the file, the key and what was expected."],
+  "config.key_not_encrypted": ["`[node] encrypt_key` is set, but the node has not encrypted its key yet.", "Restart the node, and then take a backup."],
+  "config.key_not_opened": ["The node's key is encrypted, or is meant to be, and this folder lacks the wallet for it.", "Restore the wallet and the key from one backup. If the key is damaged, follow the runbook's section \"Lost node key\". A node without a wallet cannot use `[node] encrypt_key`."],
   "config.malformed": ["The file is not valid UTF-8, is not valid TOML, or is too long.", "Correct the line that the message names, or recreate the file with `consilium node init`."],
   "config.malformed_secret": ["A secret file does not hold a secret of the expected form.", "Restore the file from its backup; the message says what form was expected."],
   "config.missing": ["A file that the node needs is missing.", "Check the path; relative paths start at the configuration file's folder. If the folder is empty, mount its disk. For a new node, `consilium node init` creates the files, and `consilium node join` adds `genesis.json`."],

@@ -246,7 +246,7 @@ def join(
     validator is not in the genesis, `founding.already_joined`, `config.*`.
     """
     config = load_config(folder / CONFIG_FILE, environment)
-    own_key = files.load_node_key(config.key_path).public
+    own_key = files.load_node_public_key(config.key_path)
     has_genesis = config.genesis_path.exists()
     if has_genesis:
         existing_genesis = read_genesis(config.genesis_path)
@@ -268,7 +268,7 @@ def join(
 
 def add_peers(config: Config, new_peers: Sequence[Peer]) -> None:
     """Write addresses to a node's peers file, replacing any entries with the same keys. Raises Refused `config.*`."""
-    own_key = files.load_node_key(config.key_path).public
+    own_key = files.load_node_public_key(config.key_path)
     with files.exclusive_folder_lock(config.peers_path.parent):
         existing_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
         peers = {peer.key: peer for peer in existing_peers} | {peer.key: peer for peer in new_peers}
@@ -283,7 +283,7 @@ def has_joined(folder: Path, environment: Mapping[str, str] = os.environ) -> boo
 def without_address(config: Config, genesis: Genesis) -> list[Validator]:
     """Return the founders whose addresses this node lacks, because their cards were not supplied."""
     known_keys = {
-        files.load_node_key(config.key_path).public,
+        files.load_node_public_key(config.key_path),
         *(bytes(peer.key) for peer in config.p2p.peers),
     }
     return [validator for validator in genesis.validator_set.validators if validator.key not in known_keys]

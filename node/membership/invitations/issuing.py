@@ -58,7 +58,7 @@ def issue(
     if not 1 <= len(name) <= ceremony.NAME_CHARS_MAX:
         raise Refused("config.invalid_value", f"a name must have 1 to {ceremony.NAME_CHARS_MAX} characters")
     genesis = ceremony.read_genesis(config.genesis_path)
-    own_key = files.load_node_key(config.key_path).public
+    own_key = files.load_node_public_key(config.key_path)
     address = address or own_address(config)
     ceremony.check_address(address)
     inviting_peer = Peer(Hex32(own_key), address, config.node.name)

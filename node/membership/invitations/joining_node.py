@@ -26,6 +26,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.addresses import GENESIS_FILE
 from consilium.config.layout import CARD_FILE, CONFIG_FILE, PASSPHRASE_FILE
 from consilium.config.loader import Config, Peer, load_config
+from consilium.config.node_key_file import open_node_key
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
 from consilium.node.membership.genesis import ceremony
@@ -121,7 +122,7 @@ def renew_card(config: Config, wallet: Wallet, address: str) -> FoundingCard:
     path = config.folder / CARD_FILE
     card = ceremony.read_card(path)
     if card.address != address:
-        card = ceremony.make_card(card.name, address, files.load_node_key(config.key_path), wallet)
+        card = ceremony.make_card(card.name, address, open_node_key(config, wallet), wallet)
         files.write_atomically(path, ceremony.card_to_json(card))
     return card
 

@@ -22,7 +22,9 @@ import structlog
 from msgspec.structs import replace
 
 from consilium.client.rpc.values import Hex32
+from consilium.client.wallet import Wallet
 from consilium.config.loader import Config, Peer, read_peers, write_peers
+from consilium.config.node_key_file import create_node_key, open_node_key
 from consilium.consensus.promise import no_promise
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import newest_key
@@ -35,9 +37,8 @@ from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import PROMISE_FOLDER, read_genesis
 from consilium.node.stores.promises import VoteLogWriter, promise_owner
 from consilium.runtime.files import (
-    create_node_key,
     exclusive_folder_lock,
-    load_node_key,
+    load_node_public_key,
     read_bounded,
     sync_folder,
     write_atomically,
@@ -57,10 +58,10 @@ def pending_key_path(config: Config) -> Path:
     return config.key_path.with_name(f"{config.key_path.name}.next")
 
 
-def pending_key(config: Config) -> SigningKey:
-    """Return the pending key, creating it if necessary. Raises Refused `config.*`."""
+def pending_key(config: Config, wallet: Wallet | None = None) -> SigningKey:
+    """Return the pending key, creating it if necessary. Raises as `open_node_key`."""
     path = pending_key_path(config)
-    return load_node_key(path) if path.exists() else create_node_key(path)
+    return open_node_key(config, wallet, path) if path.exists() else create_node_key(config, wallet, path)
 
 
 def begin(config: Config, height: int | None) -> None:
@@ -70,7 +71,7 @@ def begin(config: Config, height: int | None) -> None:
     """
     vote_log_folder = config.data_dir / PROMISE_FOLDER
     if pending_key_path(config).exists():
-        key = load_node_key(pending_key_path(config)).public
+        key = load_node_public_key(pending_key_path(config))
         write_atomically(vote_log_folder / NOTE_FILE, f"{height or 0} {key.hex()}".encode())
         vote_log_folder.rename(config.data_dir / LEFT_FOLDER)
         sync_folder(config.data_dir)
@@ -86,7 +87,7 @@ def finish(config: Config) -> None:
     height_text, key_hex = read_bounded(old_log_folder / NOTE_FILE, NOTE_BYTES_MAX).decode().split()
     pending_path = pending_key_path(config)
     if (
-        pending_path.exists() and load_node_key(pending_path).public.hex() == key_hex
+        pending_path.exists() and load_node_public_key(pending_path).hex() == key_hex
     ):  # Otherwise the key is already installed, and this file is a later one.
         pending_path.replace(config.key_path)
         sync_folder(config.key_path.parent)
@@ -148,7 +149,7 @@ class KeyWatch:
             self._problem = ""
             return None
         path = pending_key_path(self._config)
-        if path.exists() and load_node_key(path).public == newest_public_key:
+        if path.exists() and load_node_public_key(path) == newest_public_key:
             return retirement.height
         self._problem = (
             f"the validator has another key now, {newest_public_key.hex()}: replace this node's key file with that "

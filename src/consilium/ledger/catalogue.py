@@ -61,6 +61,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The file is not valid UTF-8, is not valid TOML, or is too long.",
             "Correct the line that the message names, or recreate the file with `consilium node init`.",
         ),
+        "config.key_not_encrypted": _entry(
+            "`[node] encrypt_key` is set, but the node has not encrypted its key yet.",
+            "Restart the node, and then take a backup.",
+        ),
+        "config.key_not_opened": _entry(
+            "The node's key is encrypted, or is meant to be, and this folder lacks the wallet for it.",
+            "Restore the wallet and the key from one backup. If the key is damaged, follow the runbook's section "
+            '"Lost node key". A node without a wallet cannot use `[node] encrypt_key`.',
+        ),
         "config.malformed_secret": _entry(
             "A secret file does not hold a secret of the expected form.",
             "Restore the file from its backup; the message says what form was expected.",

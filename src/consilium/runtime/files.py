@@ -11,12 +11,13 @@ import fcntl
 import grp
 import os
 import pwd
+import re
 import secrets
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.ledger.errors import Refused
@@ -24,6 +25,7 @@ from consilium.runtime import disk_errors
 from consilium.runtime.encodings import as_utf8
 
 SECRET_FILE_BYTES_MAX: Final = 4_096
+ENCRYPTED_KEY_MARK: Final = "encrypted-1"
 TOKEN_BYTES: Final = 32
 TOKEN_CHARS_MIN: Final = 32
 TOKEN_CHARS_MAX: Final = 256
@@ -140,7 +142,7 @@ def create_node_key(path: Path) -> SigningKey:
 
 
 def load_node_key(path: Path) -> SigningKey:
-    """Load a node's key pair from its seed file. Raises `Refused` (`config.*`) without revealing the contents."""
+    """Load a key pair from a plain seed file. Raises `Refused` (`config.*`) without revealing the contents."""
     text = read_secret(path)
     try:
         seed = bytes.fromhex(text)
@@ -149,6 +151,28 @@ def load_node_key(path: Path) -> SigningKey:
     if len(seed) != SEED_BYTES:
         raise Refused("config.malformed_secret", f"{path}: expected {2 * SEED_BYTES} hexadecimal digits")
     return SigningKey(seed)
+
+
+class EncryptedKey(NamedTuple):
+    """The contents of a node's encrypted key file, which `config.node_key_file` writes and opens."""
+
+    public: bytes
+    ciphertext: bytes
+
+
+def read_encrypted_key(path: Path) -> EncryptedKey | None:
+    """Read a node's key file, and return None if it is not encrypted. Raises `Refused` (`config.*`)."""
+    text = read_secret(path)
+    if not text.startswith(ENCRYPTED_KEY_MARK):
+        return None
+    if (match := re.fullmatch(ENCRYPTED_KEY_MARK + " ([0-9a-f]{64}) ([0-9a-f]{144})", text)) is None:
+        raise Refused("config.malformed_secret", f"{path}: the encrypted key is damaged")
+    return EncryptedKey(*map(bytes.fromhex, match.groups()))
+
+
+def load_node_public_key(path: Path) -> bytes:
+    """Return the public key in a node's key file, which needs no passphrase. Raises `Refused` (`config.*`)."""
+    return (read_encrypted_key(path) or load_node_key(path)).public
 
 
 def create_token(path: Path) -> str:

@@ -77,7 +77,7 @@ class Target:
             node_status = await rpc.status()
         config = self.config
         if config is not None and node_status.get("name") != config.node.name:
-            expected_node_id = files.load_node_key(config.key_path).public.hex()
+            expected_node_id = files.load_node_public_key(config.key_path).hex()
             if node_status.get("node_id") != expected_node_id:
                 start_command = shlex.join(["consilium", "node", "start", str(config.folder)])
                 other_node_name = sanitise_name(str(node_status.get("name")))

@@ -12,6 +12,7 @@ from consilium.client.rpc.transport import open_session
 from consilium.client.witnessing.policy import Witness, WitnessPolicy
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
+from consilium.config.node_key_file import open_node_key
 from consilium.ledger.receipt_format import decode_receipt
 from consilium.node.witnessing.requests import Requests
 from consilium.runtime.files import load_node_key
@@ -63,7 +64,7 @@ class WitnessedCluster:
         """Forge a copy of a receipt that is backdated by `by_ms`, using all the nodes' keys. Implements
         `DemoWitness.backdate`.
         """
-        keys = [load_node_key(node.config().key_path) for node in self._cluster.nodes]
+        keys = [open_node_key(node.config()) for node in self._cluster.nodes]
         return backdated(receipt, by_ms, self._cluster.genesis, keys)
 
     async def submit_history(self, receipt: bytes) -> None:

@@ -46,7 +46,7 @@ MODULES = (
 NODE_CHECKS = (
     *(network.address, network.peers, network.programs, network.components, own_files.start),
     *(host_checks.duplicate_key, host_checks.ports, continuity.history, continuity.archives),
-    *(continuity.recovery, records.replication, records.shares, records.encryption),
+    *(own_files.node_key, continuity.recovery, records.replication, records.shares, records.encryption),
 )
 """The checks that do not apply to a remote member."""
 NOT_A_NODE_CODES = ("cli.bad_value", "config.missing")

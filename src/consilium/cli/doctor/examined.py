@@ -19,6 +19,7 @@ from consilium.client.rpc import RpcClient
 from consilium.config.addresses import own_tls, own_token, rpc_url
 from consilium.config.layout import CARD_FILE, node_config
 from consilium.config.loader import Config
+from consilium.config.node_key_file import open_node_key
 from consilium.config.port_owners import node_processes
 from consilium.config.sections.node import Peer
 from consilium.contracts.network.ballot import RETIRED, newest_key
@@ -27,7 +28,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis.ceremony import read_card
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, read_genesis
-from consilium.runtime.files import load_node_key
+from consilium.runtime.files import load_node_public_key
 from consilium.runtime.locks import folder_lock
 
 STATUS_TIMEOUT_S: Final = 3.0
@@ -51,8 +52,13 @@ class ExaminedNode:
 
     @cached_property
     def key(self) -> SigningKey:
-        """The node's key. Raises `Refused` (`config.*`)."""
-        return load_node_key(self.config.key_path)
+        """The node's key, which may need the wallet. Raises `Refused` (`config.*`, `wallet.*`)."""
+        return open_node_key(self.config)
+
+    @cached_property
+    def public_key(self) -> bytes:
+        """The node's public key. Raises `Refused` (`config.*`)."""
+        return load_node_public_key(self.config.key_path)
 
     @cached_property
     def genesis(self) -> Genesis:
@@ -76,7 +82,7 @@ class ExaminedNode:
         """The node's status, or None if it does not respond or another node responds on its port."""
         with contextlib.suppress(Refused):
             node_status = asyncio.run(self._fetch_status())
-            own_id = self.key.public
+            own_id = self.public_key
             if self.config.node.is_remote:
                 own_id = read_card(self.config.folder / CARD_FILE).institution
             return node_status if node_status.get("node_id") == own_id.hex() else None

@@ -140,7 +140,7 @@ def _nodes_with_same_key(node: ExaminedNode) -> Iterator[tuple[int, Path]]:
         with suppress(Refused):
             if (
                 folder.resolve() != node.config.folder
-                and read_card(folder / CARD_FILE).node_key == node.key.public
+                and read_card(folder / CARD_FILE).node_key == node.public_key
             ):
                 yield pid, folder
 

@@ -23,7 +23,7 @@ from consilium.node.recovery.startup import DIVERGED
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
 from consilium.node.stores.fork_record import open_fork
 from consilium.runtime.disk_errors import damage
-from consilium.runtime.files import NAMES_OF_DISKS, read_secret
+from consilium.runtime.files import NAMES_OF_DISKS, read_encrypted_key, read_secret
 
 CHECKED_FILES_MAX: Final = 10_000
 """The maximum number of files whose owner is checked. Ownership problems usually affect many files, so a sample finds
@@ -130,6 +130,14 @@ def secrets(node: ExaminedNode) -> Iterator[Finding]:
             )
 
 
+@check(after=(configuration, secrets))
+def node_key(node: ExaminedNode) -> Iterator[Finding]:
+    """The node's key is encrypted if `node.encrypt_key` is set, and the wallet opens it."""
+    _ = node.key
+    if node.config.node.encrypt_key and read_encrypted_key(node.config.key_path) is None:
+        yield Finding("config.key_not_encrypted", f"{node.config.key_path} is still a plain file")
+
+
 @check(after=(configuration,))
 def genesis(node: ExaminedNode) -> Iterator[Finding]:
     """The node has a valid genesis file."""
@@ -155,7 +163,7 @@ def contradiction(node: ExaminedNode) -> Iterator[Finding]:
         yield Finding("chain.contradicted", marker_text, fix_command)
 
 
-@check(after=(configuration, owners, secrets, genesis, contradiction))
+@check(after=(configuration, owners, secrets, node_key, genesis, contradiction))
 def start(node: ExaminedNode) -> Iterator[Finding]:
     """A stopped node can open all the files and stores that it needs to start."""
     if node.is_running or node.machine.user != node.machine.user_of(node.config.key_path):

@@ -356,7 +356,7 @@ def _create_if_stopped(
     config = node_config(Path(folder_or_url))
     if not config.backup.target:
         raise Refused("backup.not_configured", f"{folder_or_url}: [backup] target is empty")
-    owner = promise_owner(disk.read_genesis(config).chain_id, files.load_node_key(config.key_path).public)
+    owner = promise_owner(disk.read_genesis(config).chain_id, files.load_node_public_key(config.key_path))
     with ExitStack() as stack:
         try:
             stores = disk.open_stores(config, owner, stack)

@@ -23,18 +23,21 @@ from consilium.cli.context.voting_wallet import VotingPassphrase, VotingWallet, 
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.portal_client import PortalClient
 from consilium.client.session import Session
-from consilium.client.user_files import write_json
+from consilium.client.user_files import read_given, write_json
 from consilium.client.wallet import Wallet
 from consilium.config.layout import CARD_FILE
 from consilium.config.loader import Config
+from consilium.config.node_key_file import open_node_key
 from consilium.contracts.network.ballot import ReplaceValidator
+from consilium.contracts.network.operators import OperatorStatement
+from consilium.ledger import codec
 from consilium.ledger.crypto import KEY_BYTES, SigningKey
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import identity_of
+from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, identity_of
 from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card, read_genesis
 from consilium.node.membership.keys.node_key import pending_key
 from consilium.node.membership.keys.rotation import replace_node_key
-from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, load_node_key, write_atomically
+from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, write_atomically
 from consilium.runtime.net.listener import is_loopback
 
 
@@ -76,6 +79,10 @@ def new_key(
     out: Annotated[
         Path | None, variant(options.OutFile, "With --lost, write the proposal to a file for the console.")
     ] = None,
+    approval_files: Annotated[
+        list[Path] | None,
+        option("--approval FILE", "With --lost, an operator's file from `operators sign`. Repeatable."),
+    ] = None,
     voting_file: VotingWallet = None,
     voting_passphrase_file: VotingPassphrase = None,
 ) -> Answer:
@@ -89,13 +96,15 @@ def new_key(
     config = node_config(folder)
     if is_lost != (via is not None) or ((lost_key, out) != (None, None) and not is_lost):
         raise typer.BadParameter("--lost and --via must be given together, and --old-key and --out need them")
+    if approval_files and (not is_lost or out is not None):
+        raise typer.BadParameter("--approval needs --lost, and cannot be combined with --out")
     if via is not None and out is not None:
         return _write_lost_key_request(config, via, lost_key, out)
     node_target = target(via or str(folder))
     wallet = with_voting_keys(wallet_of(config), voting_file, voting_passphrase_file)
     if via is not None:
-        return _replace_lost_key(config, wallet, node_target, lost_key)
-    old_key, replacement_key = load_node_key(config.key_path), pending_key(config)
+        return _replace_lost_key(config, wallet, node_target, lost_key, approval_files or [])
+    old_key, replacement_key = open_node_key(config, wallet), pending_key(config, wallet)
 
     async def run() -> None:
         async with node_target.connect() as (rpc, genesis):
@@ -129,16 +138,22 @@ def _write_lost_key_request(
     return Answer({"file": str(out), "key": change.new.hex()}, message)
 
 
-def _replace_lost_key(config: Config, wallet: Wallet, node_target: Target, lost_key: bytes | None) -> Answer:
+def _replace_lost_key(
+    config: Config, wallet: Wallet, node_target: Target, lost_key: bytes | None, approval_files: list[Path]
+) -> Answer:
     from consilium.node.membership.keys.lost_key import replace_lost_key
     from consilium.runtime.logging.setup import configure_logging
 
     # Installing the key would otherwise log into the command's output.
     configure_logging("error", config.log.format)
+    approvals = [
+        codec.decode(read_given(file, OPERATION_BODY_BYTES_MAX), OperatorStatement, OPERATION_BODY_BYTES_MAX)
+        for file in approval_files
+    ]
 
     async def run() -> tuple[SigningKey, bytes | None]:
         async with _peer_session(config, wallet, node_target) as session:
-            return await replace_lost_key(session, config, lost_key)
+            return await replace_lost_key(session, config, lost_key, approvals)
 
     replacement_key, proposal_id = asyncio.run(run())
     json_output = {

@@ -77,7 +77,7 @@ def assign_node_aliases(node: Node) -> None:
     with suppress(Refused):
         names_by_key = {peer.key.hex(): peer.name for peer in node.config.p2p.peers}
         with suppress(Refused):
-            names_by_key[node.examined.key.public.hex()] = node.config.node.name
+            names_by_key[node.examined.public_key.hex()] = node.config.node.name
         for number, (key, name) in enumerate(sorted(names_by_key.items()), 1):
             node.redactor.set_alias(f"node {number}", key, name)
 

@@ -74,9 +74,10 @@ class NodeSection(Section, frozen=True):
     data_dir: Annotated[
         Text, Meta(description="The folder for the chain, vote log, vault and ports.json.")
     ] = "data"
-    key_file: Annotated[Text, Meta(description="The node's Ed25519 seed in hexadecimal; mode 0600.")] = (
-        "node.key"
-    )
+    key_file: Annotated[Text, Meta(description="The node's Ed25519 key; mode 0600.")] = "node.key"
+    encrypt_key: Annotated[
+        bool, Meta(description="Whether the node encrypts its key file with the wallet when it starts.")
+    ] = False
     genesis_file: Annotated[Text, Meta(description="The network's genesis document.")] = "genesis.json"
     checking_processes: Annotated[
         int,

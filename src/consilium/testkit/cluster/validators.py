@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from consilium.client.session import Session
+from consilium.config.node_key_file import open_node_key
 from consilium.ledger.block import CommitCertificate, Seal, sign_seal
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import validators_of
@@ -15,20 +16,19 @@ from consilium.ledger.receipt_format import decode_receipt, encode_receipt
 from consilium.node.membership.keys.node_key import pending_key
 from consilium.node.membership.keys.rotation import replace_node_key
 from consilium.node.stores.receipts import sealing_of
-from consilium.runtime.files import load_node_key
 from consilium.testkit.cluster.folder import NodeFolder
 
 
 async def replace_validator(node: NodeFolder, session: Session) -> None:
     """Give a running validator a new key, and wait until its node has switched. `session` is its institution's."""
     config = node.config()
-    old_key, new_key = await asyncio.to_thread(lambda: (load_node_key(config.key_path), pending_key(config)))
+    old_key, new_key = await asyncio.to_thread(lambda: (open_node_key(config), pending_key(config)))
     await replace_node_key(session, old_key, new_key)
 
 
 async def conflicting_receipts(nodes: Sequence[NodeFolder], session: Session) -> tuple[bytes, bytes]:
     """Return a receipt, and a copy whose header differs and is also signed with the validators' current keys."""
-    keys = await asyncio.to_thread(lambda: [load_node_key(node.config().key_path) for node in nodes])
+    keys = await asyncio.to_thread(lambda: [open_node_key(node.config()) for node in nodes])
     receipt_bytes = await session.rpc.state_receipt(bytes(1))
     receipt = decode_receipt(receipt_bytes)
     header, validators = (

@@ -39,7 +39,7 @@ class Two:
         self.sick = sick
         self.key = load_node_key(self.other.config().key_path)
         self.chain_id = ExaminedNode(own.path).genesis.chain_id
-        self.own = ExaminedNode(own.path).key.public
+        self.own = ExaminedNode(own.path).public_key
 
     def answers(self, *, knows: Sequence[bytes] | None = None, **other: Any) -> Any:
         """The other node runs."""

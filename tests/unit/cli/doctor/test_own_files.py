@@ -9,6 +9,9 @@ from typing import Any
 
 import pytest
 
+from consilium.client.wallet import Wallet
+from consilium.config.layout import node_config
+from consilium.config.node_key_file import encrypt_if_configured
 from consilium.node.stores.disk import note_contradiction
 from consilium.runtime.clock import CLOCK_VARIABLE
 from consilium.runtime.locks import folder_lock
@@ -206,3 +209,16 @@ def test_doctor_checks_the_password_file_of_the_outbound_proxy(sick: Any) -> Non
     secret.write_text("password")
     secret.chmod(0o644)
     sick.is_healed("config.insecure_file", types="chmod")
+
+
+def test_doctor_checks_that_the_nodes_key_is_encrypted_and_opens(sick: Any) -> None:
+    edit(sick.file, "[node]\n", "[node]\nencrypt_key = true\n")
+    config = node_config(sick.config.folder)
+    plain_text = config.key_path.read_text()
+    assert [finding.code for finding in sick.findings()] == ["config.key_not_encrypted"]
+    assert config.key_path.read_text() == plain_text
+    encrypt_if_configured(config, None, config.key_path)
+    assert sick.findings() == []
+    config.key_path.write_text(plain_text)
+    encrypt_if_configured(config, Wallet.create("Lake", "institution"), config.key_path)
+    assert [finding.code for finding in sick.findings()] == ["config.key_not_opened"]

@@ -29,8 +29,7 @@ from msgspec.structs import asdict, astuple
 
 from consilium.applications.claims.contract import ANSWER_MS, CHANGED, HOUR_MS, Changed
 from consilium.applications.claims.errors import BAD_FIGURES, YEAR_UNKNOWN
-from consilium.client import Cursor, Session, did_of_identity, events_of, parse_subject
-from consilium.client.events import events_base_height
+from consilium.client import Cursor, Session, did_of_identity, events_of, first_position, parse_subject
 from consilium.formats import csv_reader, csv_writer, refuse_repeated, text_files
 from consilium.ledger.api import EVENT_BYTES_MAX, Event, Refused, codec
 
@@ -162,7 +161,7 @@ async def figures(session: Session, payer: bytes, year: int, last: int | None = 
     until_ms = await _time_ms(session, last)
     if until_ms < begins_ms:
         raise YEAR_UNKNOWN(f"{year} has not begun on this network")
-    base_height = events_base_height(status)
+    base_height = max(0, (await first_position(session.rpc)).height - 1)
     if base_height and await _time_ms(session, base_height + 1) >= begins_ms:
         raise YEAR_UNKNOWN(
             f"this node's chain begins with block {base_height + 1}: use a node that has all of {year}"

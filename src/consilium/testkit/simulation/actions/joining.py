@@ -8,7 +8,7 @@ from typing import Final, Self
 
 from consilium.config.addresses import GENESIS_FILE
 from consilium.config.layout import CARD_FILE
-from consilium.runtime.files import load_node_key
+from consilium.runtime.files import load_node_public_key
 from consilium.runtime.retry import Retry
 from consilium.testkit.simulation.actions import people
 from consilium.testkit.simulation.approvals import decide
@@ -66,7 +66,7 @@ class Join(Procedure, frozen=True):
         # A node is healthy before it has announced that it is ready to vote.
         if not await READY_POLL.poll(is_validator):
             raise Violation(DRAINED, f"{NEWCOMER} did not become a validator")
-        newcomer_key = load_node_key(newcomer.config().key_path).public
+        newcomer_key = load_node_public_key(newcomer.config().key_path)
 
         async def has_spread_address() -> bool:
             return all(
