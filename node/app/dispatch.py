@@ -27,6 +27,7 @@ from consilium.node.membership.addresses import (
     KINDS as ADDRESS_KINDS,
     LIMITS as ADDRESS_LIMITS,
 )
+from consilium.node.membership.fault_tolerance import CAPABILITY as LINKS, LIMITS as LINK_LIMITS
 from consilium.node.membership.moves import CAPABILITY as MOVES, LIMITS as MOVE_LIMITS
 from consilium.node.membership.recovery_peers import (
     CAPABILITY as OPERATORS,
@@ -60,6 +61,7 @@ LIMITS: Final[dict[int, int]] = (
     | OPERATOR_LIMITS
     | ADDRESS_LIMITS
     | MOVE_LIMITS
+    | LINK_LIMITS
     | EVENT_LIMITS
 )
 """The size limit in bytes of every message kind. The mesh rejects unlisted kinds."""
@@ -92,7 +94,7 @@ def build_mesh(
         handler=handler,
         policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
         about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS} {COPIES} "
-        f"{HYBRID} {OPERATORS} {ADDRESSES} {MOVES} {EVENTS} {LISTINGS} {HEADERS}{pruning}",
+        f"{HYBRID} {OPERATORS} {ADDRESSES} {MOVES} {LINKS} {EVENTS} {LISTINGS} {HEADERS}{pruning}",
     )
 
 
@@ -136,6 +138,8 @@ async def dispatch(
     elif message_kind in EVENT_KINDS:
         with failing_parts.isolate("event requests from peers", MEANT_FOR_PEERS):
             services.event_history.handle(peer, message_kind, body)
+    elif message_kind == Kind.UNREACHABLE:
+        services.fault_tolerance.handle(peer, body)
     elif message_kind in SNAPSHOT_KINDS:
         with failing_parts.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
             await kernel.snapshots.handle(peer, message_kind, body)

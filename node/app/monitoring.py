@@ -61,6 +61,7 @@ def build_status(
             "repair": partial(_repair_status, services),
             "letters": institution.private_data_totals,
             "evidence": lambda: kernel.evidence.seen,
+            "fault_tolerance": services.fault_tolerance.status,
             "forks": kernel.forks.status,
             "voting": kernel.restart.status,
             "recovery": partial(_recovery_status, kernel, services),
@@ -127,6 +128,7 @@ def register_metrics(metrics: Metrics, kernel: Kernel, services: Services, statu
     metrics.rules(kernel.rule_watch)
     metrics.register_failures(lambda: len(status.failing()), lambda: log_state().dropped)
     metrics.backups(services.backups.ages_s, services.backups.lacks_target)
+    metrics.fault_tolerance(services.fault_tolerance.status)
     metrics.sections(status.sections)
     metrics.clock(kernel.freshness.status)
 
@@ -146,6 +148,7 @@ def count_commit(metrics: Metrics, commit: Commit) -> None:
 def sample_kernel(metrics: Metrics, kernel: Kernel, services: Services) -> None:
     """Check the connections to the other validators, and update the gauges."""
     services.quorum_watch.check()
+    services.fault_tolerance.check()
     services.duplicate_key_watch.check(kernel.mesh.displaced, len(kernel.mesh.peers()))
     metrics.peers(len(kernel.mesh.connected()))
     metrics.mempool(kernel.mempool.transaction_count, kernel.mempool.bytes_held)

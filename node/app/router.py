@@ -93,6 +93,8 @@ class Router:
         """
         self._forward_heights: dict[bytes, int] = {}
         """The height at which each validator last forwarded another node's batch."""
+        self.vote_heights: dict[bytes, int] = {}
+        """The height of the latest vote that each validator has sent, even if it came too late to count."""
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle one peer message. Raises PeerFault or Refused if the peer is at fault."""
@@ -123,6 +125,9 @@ class Router:
 
     async def _handle_consensus(self, peer: bytes, body: bytes) -> None:
         message = decode_message(body)
+        context = self._executor.context
+        if isinstance(message, Prepare | Commit) and message.sender == peer and peer in context.validators:
+            self.vote_heights[peer] = min(message.height, context.height)
         validators = self._executor.validators_at(message.height)
         if validators is None:
             self._inbox.report_peer_height(peer, message.height)

@@ -23,6 +23,7 @@ from consilium.node.consensus.membership import (
 from consilium.node.consensus.quorum_watch import QuorumWatch
 from consilium.node.consensus.validator_status import ValidatorStatusTracker
 from consilium.node.membership.addresses import AddressExchange
+from consilium.node.membership.fault_tolerance import FaultToleranceWatch
 from consilium.node.membership.invitations.admission_poller import AdmissionPoller
 from consilium.node.membership.invitations.handler import InvitationHandler
 from consilium.node.membership.invitations.progress import Ledger
@@ -73,6 +74,16 @@ class Services:
             lambda: describe_absent_validators(executor, node_public_key, mesh.connected(), members.names),
             validators,
             validates=is_validator,
+        )
+        self.fault_tolerance = FaultToleranceWatch(
+            node_public_key,
+            members.all_names,
+            executor,
+            mesh,
+            kernel.peers.send,
+            kernel.router.vote_heights,
+            is_catching_up=lambda: kernel.synchroniser.catching_up,
+            is_silent=lambda: bool(kernel.restart.silent),
         )
         self.duplicate_key_watch = DuplicateKeyWatch()
         self.key_watch = node_key.KeyWatch(config, node_public_key, executor)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import OrderedDict
-from collections.abc import Collection, Container, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -406,6 +406,12 @@ class Mempool:
     def retry_after_ms(self) -> int:
         """The retry delay to suggest if the pool is full."""
         return self._limits.retry_after_ms
+
+    def transactions(self) -> Iterator[Verified[Transaction]]:
+        """Yield the batched transactions, oldest first, and then the others. Two batches may hold the same one."""
+        for pooled_batch in self._batches.values():
+            yield from pooled_batch.batch.transactions
+        yield from self._pending.values()
 
     @property
     def pending_count(self) -> int:

@@ -32,6 +32,10 @@ SERIES: Final[dict[str, str]] = {
     "institution or its staff, `candidate`, `erasure`, `online_key`, `proposal`, `vote`.",
     "consilium_view": "Consensus view of the current height. Above 0, a primary failed to get a block decided.",
     "consilium_view_changes": "View changes that this node requested.",
+    "consilium_failures_tolerated": "How many more validators may fail before the chain halts. Only a validator "
+    "reports it. At 0, `consilium chain validators` says why.",
+    "consilium_votes_missing": "1 for each `validator` that is not connected to this one, or that is connected but "
+    "does not vote.",
     "consilium_peers_connected": "Peers with both channels open.",
     "consilium_peer_links": "Peer connections opened, one per channel.",
     "consilium_peer_links_lost": "Peer connections closed, one per channel.",

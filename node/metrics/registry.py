@@ -21,6 +21,7 @@ from consilium.node.custody.local_reads.committer import ReadBacklog
 from consilium.node.metrics.backups import BackupCollector
 from consilium.node.metrics.descriptions import describe
 from consilium.node.metrics.emergency import EmergencyMetrics
+from consilium.node.metrics.fault_tolerance import FaultToleranceCollector
 from consilium.node.metrics.repair import RepairCollector
 from consilium.node.metrics.replication import ReplicationCollector
 from consilium.node.metrics.sections import SectionCollector
@@ -315,6 +316,10 @@ class Metrics:
     def syncing(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the snapshot metrics. Call this once."""
         self._register(_SyncCollector(status))
+
+    def fault_tolerance(self, status: Callable[[], dict[str, Any]]) -> None:
+        """Register the metrics of missing votes. Call this once."""
+        self._register(FaultToleranceCollector(status))
 
     def disks(self, usage: Callable[[], Mapping[str, Any]]) -> None:
         """Register the disk metrics. Call this once."""

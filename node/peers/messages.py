@@ -88,6 +88,7 @@ class Kind(IntEnum):
     EVENTS_RESPONSE = 39
     REPAIR_ASK = 40
     REPAIR_ANSWER = 41
+    UNREACHABLE = 50
 
 
 class Send(Protocol):

@@ -24,6 +24,7 @@ from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.emergency.api import EmergencyService
+from consilium.node.rpc.chain_view import ChainView
 from consilium.node.services.patient_data.service import Signed
 from consilium.node.services.patient_index.api import PatientDiscovery, SignedLookup
 from consilium.node.services.private_data.api import PrivateDataApi
@@ -67,6 +68,11 @@ class NodeApi(Protocol):
     @property
     def genesis(self) -> Genesis:
         """The network's genesis document."""
+        ...
+
+    @property
+    def chain(self) -> ChainView:
+        """The decoded view of the chain."""
         ...
 
     @property

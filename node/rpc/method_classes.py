@@ -15,7 +15,8 @@ _METHODS_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.LEDGER: (
         *("block.find", "block.get", "transaction.get", "transaction.wait", "state.get"),
         *("events.list", "events.subscribe", "events.unsubscribe", "receipt.extend", "receipt.get"),
-        *("events.packed", "state.packed"),
+        *("events.packed", "state.packed", "chain.block", "chain.blocks", "chain.events", "chain.mempool"),
+        *("chain.peers", "chain.transaction", "chain.validators"),
         *("emergency.alarms", "identity.resolve", "records.durability", "records.reasons"),
     ),
     OperationClass.SUBMIT: ("acts.carry", "transaction.commit", "transaction.submit"),

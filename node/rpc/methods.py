@@ -16,7 +16,6 @@ from consilium.client.rpc import values as values
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import EventAt, Submission, committed_value
 from consilium.client.rpc.values import (
-    Cursor,
     CursorText,
     Hex16,
     Hex32,
@@ -24,6 +23,7 @@ from consilium.client.rpc.values import (
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.rpc import (
+    chain,
     emergency,
     enrolment_tags,
     gateway_registrations,
@@ -75,6 +75,7 @@ from consilium.node.rpc.params import (
     UnsubscribeParams,
     VerdictReceiptParams,
     WaitParams,
+    cursor_of,
 )
 from consilium.node.rpc.reasons import REASONS
 from consilium.node.rpc.relay import CARRYING
@@ -136,16 +137,13 @@ async def transaction(context: Context, params: TransactionParams) -> Any:
 
 
 async def block(context: Context, params: BlockParams) -> Any:
-    stored_block = await context.api.block(params.height)
+    height = context.api.status()["height"] if params.height is None else params.height
+    stored_block = await context.api.block(height)
     header = stored_block.block.header
-    header_fields: dict[str, Any] = {name: getattr(header, name) for name in header.__struct_fields__}
-    header_fields = {
-        name: Hex32(value) if isinstance(value, bytes) else value for name, value in header_fields.items()
-    }
     return values.BlockValue(
         height=header.height,
         hash=Hex32(header.hash),
-        header=msgspec.convert(header_fields, values.HeaderValue),
+        header=values.header_value(header),
         transactions=[Hex32(transaction_id) for transaction_id in stored_block.transactions],
         block=codec.encode(stored_block.block),
         certificate=None if stored_block.certificate is None else codec.encode(stored_block.certificate),
@@ -309,18 +307,6 @@ async def accounting(context: Context, params: AccountingParams) -> Any:
     return values.AccountingResult(rows, CursorText(page.next), not page.is_last)
 
 
-def cursor_of(text: str | None) -> Cursor:
-    """Parse a validated cursor; None means the beginning.
-
-    Raises msgspec.ValidationError for "now", which only streams support.
-    """
-    if text is None:
-        return values.BEFORE_ALL
-    if text == values.NOW:
-        raise msgspec.ValidationError('"now" is for events.subscribe; events.list starts after a cursor')
-    return Cursor.parse(text)
-
-
 def _kinds(kinds: list[str] | None) -> frozenset[str] | None:
     return None if kinds is None else frozenset(kinds)
 
@@ -387,6 +373,7 @@ _ROWS: Final = (
     ),
     Method("block.get", "Return a block with its commit certificate.", BlockParams, block),
     Method("block.find", "Return the height of the block with a hash.", FindBlockParams, find_block),
+    *chain.ROWS,
     RESOLVE,
     LIST,
     REASONS,

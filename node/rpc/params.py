@@ -14,7 +14,10 @@ from consilium.client.crypto.obligations import SEALED_BYTES_MAX
 from consilium.client.rpc.client import PARCELS_PER_CALL_MAX
 from consilium.client.rpc.release_filter import TYPE_CHARACTERS_MAX, TYPES_MAX
 from consilium.client.rpc.values import (
+    BEFORE_ALL,
+    NOW,
     PACKED_KEYS_MAX,
+    Cursor,
     CursorText,
     Hex16,
     Hex32,
@@ -79,7 +82,7 @@ class TransactionParams(_Params, frozen=True):
 
 
 class BlockParams(_Params, frozen=True):
-    height: Height
+    height: Height | None = None
 
 
 class FindBlockParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -193,3 +196,15 @@ class AccountingParams(_Params, frozen=True):
     signature: Hex64
     after: CursorText | None = None
     limit: Annotated[int, msgspec.Meta(ge=1, le=EVENTS_MAX)] = EVENTS
+
+
+def cursor_of(text: str | None) -> Cursor:
+    """Parse a validated cursor; None means the beginning.
+
+    Raises msgspec.ValidationError for "now", which only streams support.
+    """
+    if text is None:
+        return BEFORE_ALL
+    if text == NOW:
+        raise msgspec.ValidationError('"now" is for events.subscribe; events.list starts after a cursor')
+    return Cursor.parse(text)

@@ -26,6 +26,7 @@ from consilium.client.rpc.private_data_calls import LetterValue
 from consilium.client.rpc.secret_calls import SecretsValue
 from consilium.client.rpc.staff import NamesValue
 from consilium.client.rpc.values import Hex16, Hex32
+from consilium.node.rpc import chain_values
 from consilium.node.rpc.institutions import SealedValue
 from consilium.node.services.staff_access.custodian import Readable
 
@@ -58,7 +59,7 @@ class ValidatorStatus(TypedDict):
     institution: Hex16
     connected: bool
     away_s: NotRequired[int]
-    height: int | None
+    height: int
 
 
 class PeerSummary(TypedDict):
@@ -77,6 +78,23 @@ class MempoolSize(TypedDict):
     pending: int
     batches: int
     transactions: int
+
+
+class MissingVote(TypedDict):
+    """A validator whose votes do not reach this node."""
+
+    name: str
+    key: Hex32
+    reason: str
+
+
+class FaultTolerance(TypedDict):
+    """How many more validators may fail before the chain halts. Only a validator can tell."""
+
+    failures_tolerated: int | None
+    missing_votes: list[MissingVote]
+    broken_links: list[list[str]]
+    risk: str
 
 
 class Status(TypedDict):
@@ -102,6 +120,7 @@ class Status(TypedDict):
     peers: list[PeerSummary]
     shared_capabilities: list[str]
     mempool: MempoolSize
+    fault_tolerance: FaultTolerance
     clock_ahead_ms: int
     uptime_s: int
     healthy: bool
@@ -233,6 +252,13 @@ _METHODS_BY_RESULT: Final[Mapping[Any, tuple[str, ...]]] = {
     Readable: ("staff.access",),
     SealedValue: ("institutions.ask",),
     SecretsValue: ("patients.secrets",),
+    chain_values.BlockDetails: ("chain.block",),
+    chain_values.BlockList: ("chain.blocks",),
+    chain_values.EventList: ("chain.events",),
+    chain_values.PeerList: ("chain.peers",),
+    chain_values.PendingList: ("chain.mempool",),
+    chain_values.TransactionDetails: ("chain.transaction",),
+    chain_values.ValidatorList: ("chain.validators",),
     deposit_calls.DepositedValue: ("patients.deposited",),
     deposit_calls.DepositValue: ("patients.deposit",),
     disclosure_log.LoggedValue: ("disclosures.log",),

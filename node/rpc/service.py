@@ -33,6 +33,7 @@ from consilium.node.custody.emergency.api import EmergencyService
 from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage, ReleasedPiece, SubmitOutcome
+from consilium.node.rpc.chain_view import ChainView
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.history import points_of
 from consilium.node.rpc.outdated_clients import require_understood
@@ -140,6 +141,7 @@ class Service:
         self._restrictions = restrictions
         self.check_copies = check_copies
         self._registration_calls = Bulkhead("gateway registrations", "rpc.busy")
+        self.chain = ChainView(genesis, store, status)
         self._receipts = ReceiptBuilder(store, genesis)
 
     @property

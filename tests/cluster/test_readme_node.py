@@ -21,3 +21,4 @@ def test_curl_gets_the_status_of_a_local_cluster(tmp_path, reserved_port):
     assert process.returncode == 0, process.stdout + process.stderr
     reply, _ = json.JSONDecoder().raw_decode(process.stdout, process.stdout.index("{"))
     assert reply["result"]["healthy"]
+    assert re.search(r"^1 +20\d\d-.* node-\d +[0-9a-f]{64}", process.stdout, re.MULTILINE)

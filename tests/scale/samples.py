@@ -418,13 +418,18 @@ class Samples:
         state_key = IDENTITIES.key(bytes.fromhex(ids["patient"])).hex()
         without_parameters = """
             rpc.discover node.status node.history node.genesis institutions.list staff.unassigned emergency.alarms
-            patients.key gateway.clients gateway.staff staff.programmes
+            patients.key gateway.clients gateway.staff staff.programmes chain.peers chain.mempool
         """
         calls = {method: {} for method in without_parameters.split()} | {
             "node.newest": {"nonce": "00" * 16},
             "transaction.wait": {"id": ids["transaction"]},
             "transaction.get": {"id": ids["transaction"]},
             "block.get": {"height": 20},
+            "chain.blocks": {"from_height": 10, "limit": 5},
+            "chain.block": {"height": 20},
+            "chain.transaction": {"id": ids["transaction"]},
+            "chain.events": {"limit": 10},
+            "chain.validators": {"height": 20},
             "block.find": {"hash": ids["block"]},
             "identity.resolve": {"did": f"did:consilium:{hospital.chain_id.hex()}:{institution}"},
             "documents.list": {"publisher": institution},

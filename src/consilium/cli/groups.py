@@ -11,6 +11,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Getting started": {
         "demo": "Run a guided demo on this computer.",
         "node": "Create, run and inspect a node.",
+        "chain": "Show blocks, transactions, events, validators, peers and the mempool.",
         "cluster": "Run a local cluster with one process per node.",
         "keys": "Manage keys in passphrase-protected wallets.",
         "names": "Assign names to use instead of ids.",
@@ -82,6 +83,7 @@ MODULES: Final = {
     "application": "application.commands",
     "attestation": "identity.attestation",
     "backup": "node.backup",
+    "chain": "node.chain",
     "cluster": "node.cluster",
     "consent": "consent.commands",
     "credentials": "identity.credentials",

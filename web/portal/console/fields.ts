@@ -1,4 +1,4 @@
-// Renders the decoded fields of an operation, an event or a proposal (gateway/oversight/decoding.py).
+// Renders the decoded fields of an operation, an event or a proposal (appkit.ledger_decoding.py).
 
 import { html, nothing, type TemplateResult } from "lit";
 import { formatTime, number, t } from "../parts/kit.ts";

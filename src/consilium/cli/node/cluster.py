@@ -17,7 +17,7 @@ from rich.table import Table
 
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import beginning, duration, when
-from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.output import Answer, Report, example, one_line, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.ledger.errors import Refused
@@ -141,7 +141,10 @@ def status(
     folder: FolderArgument,
     watch: Annotated[bool, option("--watch", "Refresh the display until Ctrl-C.")] = False,
 ) -> None:
-    """Show each node's process, block height and peers. Exit status 1 means that a node is unhealthy."""
+    """Show each node's process, block height and peers.
+
+    Exit status 1 means that a node is unhealthy, or that missing votes leave the chain one failure from halting.
+    """
     if watch and report.as_json:
         raise typer.BadParameter(
             "--watch cannot be combined with --json: call the command repeatedly instead"
@@ -151,9 +154,8 @@ def status(
         return
     reports = asyncio.run(clusters.cluster_status(folder))
     report.answer(Answer([_report_json(node_report) for node_report in reports], _table(folder, reports)))
-    if not all(
-        node_report.status is not None and node_report.status.get("healthy") for node_report in reports
-    ):
+    statuses = [node_report.status or {} for node_report in reports]
+    if any(not node_status.get("healthy") or _risk(node_status) for node_status in statuses):
         raise typer.Exit(1)
 
 
@@ -229,6 +231,11 @@ async def _watch(folder: Path, console: Console) -> None:
         await periodically(WATCH_S, refresh)
 
 
+def _risk(node_status: Mapping[str, Any]) -> str:
+    """Return why one more failure could halt the chain, or an empty string."""
+    return one_line(node_status.get("fault_tolerance", {}).get("risk", ""))
+
+
 def _report_json(report: NodeReport) -> dict[str, Any]:
     return asdict(report)
 
@@ -254,6 +261,8 @@ def _row(report: NodeReport, names: Mapping[str, str]) -> tuple[object, ...]:
         return (report.name, report.pid or "", *("",) * 6, port, report.error or "")
     primary = names.get(node_status["primary"], str(node_status["primary"])[:8])
     state = "healthy" if node_status["healthy"] else str(node_status.get("reason", "unhealthy"))
+    if node_status["healthy"] and (risk := _risk(node_status)):
+        state = f"at risk: {risk}"
     return (
         report.name,
         report.pid or "",

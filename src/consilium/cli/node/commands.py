@@ -326,6 +326,8 @@ def summary(node_status: Mapping[str, Any]) -> str:
     condition = reason
     if node_status["healthy"]:
         condition = f"healthy, but {reason}" if reason else "healthy"
+        if risk := node_status.get("fault_tolerance", {}).get("risk"):
+            condition = "; ".join(filter(None, (f"at risk: {risk}", reason)))
         if node_status.get("ending", {}).get("searching"):
             condition += "; still scanning for credentials that expire soon"
     if node_status.get("replication", {}).get("overdue"):

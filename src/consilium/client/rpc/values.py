@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, Self, TypeVar
 
 import msgspec
 
+from consilium.ledger.block import Header
 from consilium.ledger.execution import Event
 from consilium.ledger.state import STATE_KEY_BYTES_MAX
 
@@ -374,6 +375,15 @@ class AccountingResult(msgspec.Struct, frozen=True):
     rows: list[AccountingRowValue]
     next: CursorText
     more: bool
+
+
+def header_value(header: Header) -> HeaderValue:
+    """Convert a block header to its JSON type."""
+    fields: dict[str, Any] = {
+        name: Hex32(value) if isinstance(value, bytes) else value
+        for name, value in msgspec.structs.asdict(header).items()
+    }
+    return HeaderValue(**fields)
 
 
 def event_value(event: Event) -> EventValue:

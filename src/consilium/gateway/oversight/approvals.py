@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final
 import msgspec
 import structlog
 
+from consilium.appkit.ledger_decoding import decode_body
 from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request, RouteError
 from consilium.client.operations.network import operators
@@ -19,7 +20,6 @@ from consilium.client.wallet.key_choice import NO_ONLINE_KEY, valid_uses
 from consilium.contracts.kernel.key_uses import VOTING
 from consilium.contracts.network.operator_list import RequestedOperation
 from consilium.contracts.network.operators import REQUEST_LIFETIME_MS, OperatorStatement
-from consilium.gateway.oversight.decoding import decode_body
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, OPERATION_NAME_CHARS_MAX
 

@@ -13,13 +13,13 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from consilium.appkit.ledger_decoding import decode_body, decode_event, decode_result, fields_of
 from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request, Response
 from consilium.client.operations.network.history import in_parts, transaction_events
 from consilium.client.parties import party_of
 from consilium.client.rpc import Committed, Cursor, EventAt, RpcClient, StoredBlock
 from consilium.contracts.people.identity import GUEST, IDENTITIES, PATIENT
-from consilium.gateway.oversight.decoding import decode_body, decode_event, decode_result, fields_of
 from consilium.gateway.oversight.event_scan import first_height
 from consilium.gateway.oversight.ledger_lookups import ids_in, look_up
 from consilium.gateway.oversight.names import known_names

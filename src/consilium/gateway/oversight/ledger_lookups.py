@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple, cast
 
+from consilium.appkit.ledger_decoding import Field
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.route_context import Context
 from consilium.client.certified_state import judge_all
@@ -21,7 +22,6 @@ from consilium.contracts.people import identity, teams
 from consilium.contracts.records import records
 from consilium.gateway.applications.context import RouteContext
 from consilium.gateway.core import request_facts
-from consilium.gateway.oversight.decoding import Field
 from consilium.ledger.state import StateReader
 
 BLOCKED_PURPOSES: Final = ("TREAT", "HPAYMT", "HOPERAT")

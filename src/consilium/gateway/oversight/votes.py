@@ -12,6 +12,7 @@ import msgspec
 import structlog
 
 from consilium.appkit.hooks import OpenVote, VoteForm
+from consilium.appkit.ledger_decoding import Field, fields_of
 from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request, RouteError
 from consilium.client.certified_state import CertifiedState
@@ -27,7 +28,6 @@ from consilium.contracts.people import choices
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.oversight.approvals import AWAITING_OPERATORS, require_voting_key, two_person_rule
-from consilium.gateway.oversight.decoding import Field, fields_of
 from consilium.gateway.oversight.direct_votes import describe_forms, offered_forms, open_bans
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
 from consilium.gateway.oversight.names import known_names

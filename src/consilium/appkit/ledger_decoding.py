@@ -76,18 +76,62 @@ def decode_event(event_name: str, raw: bytes) -> list[Field] | None:
     return _decode(_types().events.get(event_name, ()), raw)
 
 
+def body_json(operation_name: str, raw: bytes) -> dict[str, Any] | None:
+    """Return an operation's body as a JSON object, or None if no installed contract can read it."""
+    return _json_object(_decode_value(_types().bodies.get(operation_name, ()), raw))
+
+
+def result_json(operation_name: str, raw: bytes) -> dict[str, Any] | None:
+    """Return an operation's result as a JSON object, or None if it is empty or no installed contract can read it."""
+    return _json_object(_decode_value(_types().results.get(operation_name, ()), raw))
+
+
+def event_json(event_name: str, raw: bytes) -> dict[str, Any] | None:
+    """Return an event's data as a JSON object, or None if no installed contract can read it."""
+    return _json_object(_decode_value(_types().events.get(event_name, ()), raw))
+
+
 def _decode(wire_types: Sequence[type[codec.Wire]], raw: bytes) -> list[Field] | None:
+    value = _decode_value(wire_types, raw)
+    return None if value is None else fields_of(value)
+
+
+def _decode_value(wire_types: Sequence[type[codec.Wire]], raw: bytes) -> codec.Wire | None:
     for wire_type in dict.fromkeys(wire_types):
         try:
-            return fields_of(codec.decode(raw, wire_type, len(raw)))
+            return codec.decode(raw, wire_type, len(raw))
         except Refused:
             continue
     return None
 
 
+def _json_object(value: msgspec.Struct | None) -> dict[str, Any] | None:
+    """Convert a wire value to JSON, with bytes in hexadecimal. `$type` names one of several alternative structures."""
+    if value is None:
+        return None
+    label = {} if value.__struct_config__.tag is None else {"$type": type(value).__name__}
+    return label | {name: _json_value(getattr(value, name)) for name in value.__struct_fields__}
+
+
+def _json_value(value: Any) -> Any:
+    match value:
+        case msgspec.Struct():
+            return _json_object(value)
+        case list() | tuple():
+            return [_json_value(element) for element in value]
+        case bytes():
+            return value.hex()
+    return value
+
+
 def fields_of(value: msgspec.Struct, hex_bytes_max: int = HEX_BYTES_MAX) -> list[Field]:
     """Return the fields of a wire value."""
     return [_field(name, getattr(value, name), hex_bytes_max) for name in value.__struct_fields__]
+
+
+def is_time(field_name: str, value: int) -> bool:
+    """Return whether an integer field holds a time."""
+    return field_name.endswith(_TIME_NAMES) and value in TIMES_MS
 
 
 def _readable(raw: bytes) -> str:
@@ -121,7 +165,7 @@ def _field(name: str, value: Any, hex_bytes_max: int) -> Field:
             return Field(name, "boolean", "true" if value else "false")
         case int():
             # The value is text, because a browser's numbers cannot hold 64 bits.
-            if name.endswith(_TIME_NAMES) and value in TIMES_MS:
+            if is_time(name, value):
                 return Field(name, "time", str(value))
             is_duration = name.endswith(("_ms", "_ms_max")) and 0 < value < TIMES_MS.start
             return Field(name, "duration" if is_duration else "number", str(value))
