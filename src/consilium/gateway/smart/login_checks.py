@@ -3,6 +3,9 @@
 The gateway keeps the provider's refresh token of each login, and redeems it every few minutes. A provider refuses the
 token of a disabled user, and otherwise reports the user's current groups. Any other failure counts as an outage,
 during which the login continues. Each gateway claims the checks that are due, so a single-use token is redeemed once.
+
+Redeeming a token resets the provider's idle timeout, so the checks pause while nobody uses a login, and its next
+request waits for one. The portal's logins never pause, because the browser's session key works without the gateway.
 """
 
 from __future__ import annotations
@@ -15,6 +18,8 @@ import structlog
 
 from consilium.database import DatabaseTransaction
 from consilium.database.jobs import ItemId, WorkQueue, for_each
+from consilium.gateway.shared import rows
+from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.directory import GroupMapping
 from consilium.gateway.smart.provider import OpenIdProvider
 from consilium.gateway.smart.schema import GRANTS, LOGIN_CHECKS
@@ -29,6 +34,12 @@ RETRY_MS: Final = 60_000
 """The time after which a failed check is due again."""
 CHECK_TIMEOUT_S: Final = 50.0
 CONCURRENT_CHECKS_MAX: Final = 32
+PAUSED_MS: Final = 2**53
+"""The due time of a login whose checks have paused."""
+OUTDATED_MS: Final = CHECK_INTERVAL_MS + 2 * RETRY_MS
+"""The age of the last check at which a request waits for a new one."""
+WAIT_FOR_CHECK: Final = Retry(first_s=0.02, max_s=0.5, within_s=10.0)
+"""How a request waits for a check. A provider that takes longer has an outage, during which the login continues."""
 
 _log = structlog.get_logger("gateway")
 
@@ -45,6 +56,7 @@ class LoginChecks:
         clock_ms: Callable[[], int],
         *,
         is_required: bool,
+        poll_interval_s: float,
     ) -> None:
         self._store = store
         self._database = store.database
@@ -53,10 +65,8 @@ class LoginChecks:
         self._session_keys = session_keys
         self._clock_ms = clock_ms
         self._is_required = is_required
-
-    def jobs(self, poll_interval_s: float) -> list[BackgroundJob]:
-        """Return the jobs that check the logins."""
-        checks = WorkQueue(
+        self._poll_interval_s = poll_interval_s
+        self._checks = WorkQueue(
             name="logins.checks",
             database=self._database,
             clock_ms=self._clock_ms,
@@ -69,8 +79,35 @@ class LoginChecks:
             retry=Retry(first_s=RETRY_MS / 1_000),
             delay_s_max=RETRY_MS / 1_000,
         )
-        unchecked = Periodic("logins.unchecked", poll_interval_s, self._end_unchecked, is_critical=True)
-        return [checks, unchecked] if self._is_required else [checks]
+
+    def jobs(self) -> list[BackgroundJob]:
+        """Return the jobs that check the logins."""
+        unchecked = Periodic("logins.unchecked", self._poll_interval_s, self._end_unchecked, is_critical=True)
+        return [self._checks, unchecked] if self._is_required else [self._checks]
+
+    async def note_use(self, grant: Grant) -> bool:
+        """Resume a login's checks, and wait for one if the last is outdated.
+
+        Return whether it waited, because the caller must then read the grant again.
+        """
+        if not self._is_required or not grant.login:
+            return False
+        if (check := await self._database.query(self._stored_check, grant)) is None:
+            return False
+        due_ms, checked_ms = check
+        if due_ms == PAUSED_MS:
+            await self._database.run(self._resume, grant, checked_ms + CHECK_INTERVAL_MS)
+        if self._clock_ms() < checked_ms + OUTDATED_MS:
+            return False
+
+        async def is_checked() -> bool:
+            newest_check = await self._database.query(self._stored_check, grant)
+            return newest_check is None or newest_check[1] != checked_ms
+
+        self._checks.wake()
+        if not await WAIT_FOR_CHECK.poll(is_checked):
+            await self._database.run(self._note_failure, grant)
+        return True
 
     async def _end_unchecked(self) -> Pause:
         await for_each(
@@ -90,6 +127,7 @@ class LoginChecks:
             await self._redeem(*login)
         except Refused as refusal:
             _log.warning("gateway.login_check_failed", code=refusal.code, detail=refusal.detail)
+            await self._database.run(self._note_failure, login[0])
             raise
 
     async def _redeem(self, grant: Grant, token: ProviderToken) -> None:
@@ -101,24 +139,48 @@ class LoginChecks:
             return
         # The old token may now be spent, so store the new one before anything else can fail.
         token = token._replace(refresh_token=response["refresh_token"])
-        await self._database.run(self._save, grant, token, RETRY_MS)
+        await self._database.run(self._save, grant, token, self._clock_ms() + RETRY_MS)
         if (groups := await self._provider.current_groups(response, grant.login)) is not None:
             await self._database.run(self._groups.update_roles, grant.practitioner, groups)
             if not self._groups.admits(groups):
                 await self._end(grant)
                 return
-        await self._database.run(self._save, grant, token, CHECK_INTERVAL_MS)
+        now_ms = self._clock_ms()
+        due_ms = PAUSED_MS if self._is_required and grant.client != PORTAL else now_ms + CHECK_INTERVAL_MS
+        await self._database.run(self._save, grant, token._replace(checked_ms=now_ms), due_ms)
 
     async def _end(self, grant: Grant) -> None:
         await self._database.run(self._store.end, grant)
         await self._session_keys.end(grant.practitioner)
 
-    def _save(self, grant: Grant, token: ProviderToken, due_in_ms: int) -> None:
+    def _save(self, grant: Grant, token: ProviderToken, due_ms: int) -> None:
         with self._database.write() as transaction:
-            values = {"value": transaction.pack(None, token), "due_ms": self._clock_ms() + due_in_ms}
+            values = {"value": transaction.pack(None, token), "due_ms": due_ms}
             transaction.execute(
                 LOGIN_CHECKS.update().where(LOGIN_CHECKS.c.grant_id == grant.id).values(values)
             )
+
+    def _stored_check(self, grant: Grant) -> tuple[int, int] | None:
+        """Return the times of a login's next and last check, or None if it has ended or has no token."""
+        with self._database.read() as transaction:
+            row = rows.first(transaction, LOGIN_CHECKS, LOGIN_CHECKS.c.grant_id == grant.id)
+            return (
+                None if row is None else (row.due_ms, transaction.unpack(row.value, ProviderToken).checked_ms)
+            )
+
+    def _resume(self, grant: Grant, due_ms: int) -> None:
+        is_paused = (LOGIN_CHECKS.c.grant_id == grant.id) & (LOGIN_CHECKS.c.due_ms == PAUSED_MS)
+        with self._database.write() as transaction:
+            transaction.execute(LOGIN_CHECKS.update().where(is_paused).values(due_ms=due_ms))
+
+    def _note_failure(self, grant: Grant) -> None:
+        """Store the time of a failed check, so that requests do not wait throughout the provider's outage."""
+        is_own = LOGIN_CHECKS.c.grant_id == grant.id
+        with self._database.write() as transaction:
+            if (row := rows.first(transaction, LOGIN_CHECKS, is_own)) is not None:
+                token = transaction.unpack(row.value, ProviderToken)._replace(checked_ms=self._clock_ms())
+                update = LOGIN_CHECKS.update().where(is_own, LOGIN_CHECKS.c.value == row.value)
+                transaction.execute(update.values(value=transaction.pack(None, token)))
 
     def _grants_without_token(self) -> list[Grant]:
         """Return the staff's logins that began before the setting was turned on."""
@@ -130,10 +192,10 @@ class LoginChecks:
 
 
 def _read_check(
-    transaction: DatabaseTransaction, rows: Sequence[sa.Row[Any]]
+    transaction: DatabaseTransaction, check_rows: Sequence[sa.Row[Any]]
 ) -> tuple[Grant, ProviderToken] | None:
     """Return a check's grant and token. Delete the check if a patient's erasure has deleted its grant."""
-    (row,) = rows
+    (row,) = check_rows
     packed_grant = transaction.execute(sa.select(GRANTS.c.value).where(GRANTS.c.id == row.grant_id)).scalar()
     if packed_grant is None:
         transaction.execute(LOGIN_CHECKS.delete().where(LOGIN_CHECKS.c.grant_id == row.grant_id))

@@ -10,6 +10,7 @@ from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.clients import Client
+from consilium.gateway.smart.login_checks import LoginChecks
 from consilium.gateway.smart.patient_apps import NoPatientApps, PatientApps
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import ACCESS, Grant, Shift, Store, Token
@@ -33,12 +34,14 @@ class TokenAskers:
         session_keys: SessionKeyManager,
         only_client: str | None = None,
         patient_apps: PatientApps | None = None,
+        login_checks: LoginChecks | None = None,
     ) -> None:
         self._clients = clients
         self._store = store
         self._session_keys = session_keys
         self._only_client = only_client
         self._patient_apps = patient_apps or NoPatientApps()
+        self._login_checks = login_checks
 
     async def token_record(self, token: str) -> Token:
         """Return a valid access token's record.
@@ -46,7 +49,14 @@ class TokenAskers:
         Raises:
             Refused: `gateway.unauthorised`, `gateway.out_of_scope`, `smart.suspended` or `database.*`.
         """
-        return (await self._store.database.query(self._resolve, token))[0]
+        stored_token, _ = await self._store.database.query(self._resolve, token)
+        await self._note_use(token, stored_token.grant)
+        return stored_token
+
+    async def _note_use(self, token: str, grant: Grant) -> None:
+        """Raise `gateway.unauthorised` if the login was idle, and the identity provider no longer accepts it."""
+        if self._login_checks is not None and await self._login_checks.note_use(grant):
+            await self._store.database.query(self._resolve, token)
 
     def _resolve(self, token: str) -> tuple[Token, Client]:
         stored_token = self._store.token(token)
@@ -73,6 +83,7 @@ class TokenAskers:
             self._resolve_with_keys, token
         )
         grant = stored_token.grant
+        await self._note_use(token, grant)
         granted_scopes = _parsed_scopes(stored_token.scope)
         return FhirRequester(
             session=await self._session(grant, session_keys),

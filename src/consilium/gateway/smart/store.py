@@ -112,11 +112,11 @@ class Grant(NamedTuple):
 
 
 class ProviderToken(NamedTuple):
-    """The identity provider's refresh token for a login, and the time of that login."""
+    """The identity provider's refresh token for a login, and when the gateway last asked the provider about it."""
 
     issuer: str
     refresh_token: str
-    login_ms: int
+    checked_ms: int
 
 
 class Token(NamedTuple):
@@ -322,7 +322,7 @@ class Store:
         """Store the provider's token for a new grant, so that `login_checks` keeps checking the login."""
         with self.database.write() as transaction:
             row = {"grant_id": grant.id, "value": transaction.pack(None, token)}
-            transaction.insert(LOGIN_CHECKS, {**row, "due_ms": token.login_ms + CHECK_INTERVAL_MS})
+            transaction.insert(LOGIN_CHECKS, {**row, "due_ms": token.checked_ms + CHECK_INTERVAL_MS})
 
     def token(self, token: str) -> Token | None:
         """Return a token's record, or None if it is unknown or has expired."""

@@ -14,8 +14,9 @@ from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.clients import Client
+from consilium.gateway.smart.login_checks import LoginChecks
 from consilium.gateway.smart.session_keys import SessionKeyManager
-from consilium.gateway.smart.store import Store
+from consilium.gateway.smart.store import Grant, Store
 from consilium.ledger.errors import Refused
 
 ACCESS_ENDED_PREFIXES: Final = ("identity.", "session")
@@ -25,10 +26,17 @@ ACCESS_ENDED_PREFIXES: Final = ("identity.", "session")
 class SubscriberAccess:
     """Implements `subscribers.Subscribers` with the login store and the client registry."""
 
-    def __init__(self, clients: Clients, store: Store, session_keys: SessionKeyManager) -> None:
+    def __init__(
+        self,
+        clients: Clients,
+        store: Store,
+        session_keys: SessionKeyManager,
+        login_checks: LoginChecks | None = None,
+    ) -> None:
         self._clients = clients
         self._store = store
         self._session_keys = session_keys
+        self._login_checks = login_checks
 
     async def client_of(self, token: str) -> str:
         """Return the client id to which a token was issued. Raises Refused `gateway.unauthorised`."""
@@ -43,6 +51,9 @@ class SubscriberAccess:
 
     async def reauthorise(self, subscriber: Subscriber) -> FhirRequester | None:
         """Return a current requester for the subscriber, or None if their access has ended."""
+        if self._login_checks is not None:
+            for grant in await self._store.database.query(self._grants, subscriber):
+                await self._login_checks.note_use(grant)
         if (access := await self._store.database.query(self._access, subscriber)) is None:
             return None
         client, granted_scopes = access
@@ -62,6 +73,13 @@ class SubscriberAccess:
             is_service=client.is_service,
         )
 
+    def _grants(self, subscriber: Subscriber) -> list[Grant]:
+        return [
+            grant
+            for grant in self._store.grants_of(subscriber.practitioner)
+            if (grant.client, grant.patient) == (subscriber.client, subscriber.patient)
+        ]
+
     def _access(self, subscriber: Subscriber) -> tuple[Client, scopes.ScopeSet] | None:
         """Return the subscriber's client and scopes, or None if no current registration or login includes those
         scopes.
@@ -72,11 +90,6 @@ class SubscriberAccess:
         if client.is_service:
             current_scopes = [client.scope] if client.answers == subscriber.practitioner.hex() else []
         else:
-            grants = self._store.grants_of(subscriber.practitioner)
-            current_scopes = [
-                grant.scope
-                for grant in grants
-                if (grant.client, grant.patient) == (subscriber.client, subscriber.patient)
-            ]
+            current_scopes = [grant.scope for grant in self._grants(subscriber)]
         narrowed_sets = (scopes.read(scope).narrowed_to(subscriber.scope) for scope in current_scopes)
         return next(((client, scope_set) for scope_set in narrowed_sets if scope_set is not None), None)

@@ -119,9 +119,7 @@ async def open_smart_server(
         staff = Staff(institution, store, settings.enrols_staff, on_enrolled, session_keys.end, groups)
         patients = Patients(institution, database, hospital.known_patients, hospital.systems)
         logins = Logins(server, provider, staff, session_keys, patients, apps)
-        token_routes = applications.Applications(
-            server, clients, session_keys, patients, fetcher, apps, institution
-        )
+        login_checks = None
         jobs: list[BackgroundJob] = [Periodic("logins.expiry", SWEEP_INTERVAL_S, sweep, is_critical=True)]
         if isinstance(provider, OpenIdProvider):
             login_checks = LoginChecks(
@@ -131,10 +129,14 @@ async def open_smart_server(
                 session_keys,
                 server.clock_ms,
                 is_required=settings.check_with_provider,
+                poll_interval_s=SWEEP_INTERVAL_S,
             )
-            jobs += login_checks.jobs(SWEEP_INTERVAL_S)
+            jobs += login_checks.jobs()
+        token_routes = applications.Applications(
+            server, clients, session_keys, patients, fetcher, apps, institution, login_checks
+        )
         yield Smart(
-            askers=TokenAskers(clients, store, session_keys, patient_apps=apps),
+            askers=TokenAskers(clients, store, session_keys, patient_apps=apps, login_checks=login_checks),
             at_portal=portal_tokens,
             staff=staff,
             routes=[
@@ -147,7 +149,7 @@ async def open_smart_server(
             served=discovery.security_section(urls.issuer),
             clients=clients,
             jobs=jobs,
-            subscriber_access=SubscriberAccess(clients, store, session_keys),
+            subscriber_access=SubscriberAccess(clients, store, session_keys, login_checks),
             cds_clients=CdsClients(clients, store, session_keys, fetcher),
             patient_logins=OpenIdPatientLogins(fetcher, hospital, settings.issuer),
             session_keys=session_keys,

@@ -1,6 +1,7 @@
 """The identity provider's groups give roles, and the gateway ends the logins that the provider no longer accepts."""
 
 import asyncio
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -14,6 +15,7 @@ from consilium.gateway.smart import wiring
 from consilium.gateway.smart.browser_sessions import Asked, BrowserSessions
 from consilium.gateway.smart.clients import PORTAL, Client
 from consilium.gateway.smart.schema import LOGIN_CHECKS
+from consilium.runtime.jobs import JobProgress
 from tests.support.jobs import failed_codes
 from tests.unit.gateway.smart.directory_fixtures import GROUP_ROLES, ONLINE, with_directory
 from tests.unit.gateway.smart.hospital import BACK
@@ -125,6 +127,64 @@ async def test_a_disabled_user_loses_refreshed_tokens_and_both_session_keys(nort
     assert session_list is None or not session_list.keys
     with north.database.read() as transaction:
         assert rows.count(transaction, LOGIN_CHECKS) == 0
+
+
+@asynccontextmanager
+async def running_checks(north):
+    """Run the checks in the background, as a gateway does."""
+    (job,) = (job for job in north.smart.jobs if job.name == "logins.checks")
+    task = asyncio.create_task(job.run(JobProgress(job.name)))
+    try:
+        yield
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+async def idle_login(north):
+    tokens = await north.login(scope=ONLINE)
+    for _ in range(4):
+        await check_after(north, 151)
+    assert north.provider.refresh_count == 1
+    return tokens
+
+
+async def test_an_idle_login_is_checked_only_at_its_next_use(north):
+    tokens = await idle_login(north)
+    async with running_checks(north):
+        assert await north.code_of(tokens["access_token"]) == "ok"
+    assert north.provider.refresh_count == 2
+    assert await north.code_of(tokens["access_token"]) == "ok"
+    await check_after(north, 151)
+    assert north.provider.refresh_count == 3
+
+
+async def test_no_request_of_an_idle_login_passes_before_the_provider_has_refused_it(north):
+    tokens = await idle_login(north)
+    north.provider.refresh_tokens.clear()
+    async with running_checks(north):
+        (status, _), *codes = await asyncio.gather(
+            north.token(grant_type="refresh_token", refresh_token=tokens["refresh_token"], client_id="app"),
+            *(north.code_of(tokens["access_token"]) for _ in range(3)),
+        )
+    assert (status, codes) == (400, ["gateway.unauthorised"] * 3)
+
+
+async def test_an_idle_login_continues_during_an_outage_of_the_provider(north):
+    tokens = await idle_login(north)
+    north.provider.failure = (503, "unavailable")
+    async with running_checks(north):
+        assert await north.code_of(tokens["access_token"]) == "ok"
+    north.provider.failure = (400, "invalid_grant")
+    await check_after(north, 61)
+    assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
+
+
+async def test_an_idle_portal_login_is_still_checked(north):
+    await north.exchange(await north.authorize(client_id=PORTAL), client_id=PORTAL)
+    for _ in range(3):
+        await check_after(north, 151)
+    assert north.provider.refresh_count == 3
 
 
 async def test_a_login_survives_an_outage_and_is_checked_again_within_a_minute(north):

@@ -23,6 +23,7 @@ from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
+from consilium.gateway.smart.login_checks import LoginChecks
 from consilium.gateway.smart.logins import require_plain
 from consilium.gateway.smart.oauth import OAuthResponse, Request
 from consilium.gateway.smart.offline_access import has_left
@@ -59,7 +60,9 @@ class Applications:
         fetcher: Fetcher,
         patient_apps: PatientApps,
         institution: Session,
+        login_checks: LoginChecks | None = None,
     ) -> None:
+        self._login_checks = login_checks
         self._institution = institution
         self._server = server
         self._clients = clients
@@ -134,13 +137,15 @@ class Applications:
         return response
 
     async def _revoke_if_ended(self, token: str) -> None:
-        """Revoke a token's grant if the ledger has ended the access behind it.
+        """Revoke a token's grant if the ledger or the identity provider has ended the access behind it.
 
-        This applies to the grant of a patient's app and to a staff member's offline grant.
+        The ledger can end the grant of a patient's app, and a staff member's offline grant.
         """
         if (stored_token := await self._find_token(token)) is None:
             return
         grant = stored_token.grant
+        if self._login_checks is not None:
+            await self._login_checks.note_use(grant)
         if grant.guest_key:
             await self._patient_apps.session(grant)
         elif grant.is_offline and await has_left(self._institution, grant.practitioner):
