@@ -23,15 +23,11 @@ from urllib.parse import quote
 from packaging.licenses import InvalidLicenseExpression, canonicalize_license_expression
 from packaging.utils import canonicalize_name
 
+from scripts.tooling.distribution.portal_build import NPM_TOOLS, dependency_path
 from scripts.tooling.distribution.wheel_contents import bundled_libraries, wheel_digest
 
 IMAGE_PYTHONS: Final = ("3.11", "3.13")
 """The Python versions of the image's two usual bases. They install different LevelDB bindings."""
-NPM_TOOLS: Final = re.compile(
-    r"@lit-labs/ssr|@lit/react|@types/.*|axe-core|esbuild|http_ece|oxlint|typescript"
-)
-"""The npm packages that only build or test the portal, or that Web Awesome needs only on a server or with React.
-Every other package counts as bundled."""
 LICENCE_FILE: Final = re.compile(r"(licen[cs]e|copying|notice|copyright).*", re.IGNORECASE)
 CODE_SUFFIXES: Final = (".js", ".mjs", ".ts", ".map", ".svg")
 LICENCE_NAME_CHARS_MAX: Final = 100
@@ -220,13 +216,10 @@ def _bundled_paths(packages: dict[str, Any]) -> dict[str, set[str]]:
 
 
 def _dependency_paths(packages: dict[str, Any], path: str, groups: Sequence[str]) -> Iterator[str]:
-    """Yield the folder of each dependency of a package, which Node.js looks for in the package and then above it."""
+    """Yield the folder of each bundled dependency of a package."""
     for name in (name for group in groups for name in packages[path].get(group, ())):
         if not NPM_TOOLS.fullmatch(name):
-            candidates = (
-                (parent / "node_modules" / name).as_posix() for parent in (Path(path), *Path(path).parents)
-            )
-            yield next(candidate for candidate in candidates if candidate in packages)
+            yield dependency_path(packages, path, name)
 
 
 def crates(crate: Path) -> list[Component]:

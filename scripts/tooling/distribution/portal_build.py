@@ -3,8 +3,8 @@
 `scripts/portal` uses this module to build the portal into the folder that a checkout's nodes serve. It builds the
 pages, types and error texts of all installed applications.
 
-The wheel's build hook (`wheel_hook.py`) also uses it. The wheel gets the pages of the bundled applications, and its
-build needs only the standard library.
+The wheel's build hook (`wheel_hook.py`) also uses it. The wheel gets the pages of the bundled applications. Its
+build needs only the standard library, and installs no linter, type checker or other npm package that it does not use.
 """
 
 from __future__ import annotations
@@ -12,11 +12,15 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import importlib.util
+import json
+import re
+import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
 WEB = ROOT / "web"
@@ -25,6 +29,13 @@ BUILT = ROOT / "node" / "portal" / "built"
 INSTALLED = Path("node_modules", "installed.json")
 """A copy of the lock file that the installed packages came from."""
 TIMEOUT_S = 300
+"""The time limit of a check. A build has none, because npm itself gives up on a silent registry."""
+NPM_TOOLS = re.compile(
+    r"@lit-labs/ssr|@lit/react|@types/.*|@.*/meta-schema|axe-core|esbuild|http_ece|oxlint|typescript"
+)
+"""The npm packages that only build or test the portal, or that Web Awesome needs only on a server or with React.
+Every other package counts as bundled."""
+BUNDLER = "esbuild"
 
 
 class CannotBuild(Exception):
@@ -62,6 +73,57 @@ def build(folder: Path, applications: Path = APPLICATIONS) -> None:
     install()
     with _build_lock():
         _bundle(folder, applications)
+
+
+def build_for_wheel(folder: Path) -> None:
+    """Build the portal like `build`, but install only the bundler and the packages that it bundles."""
+    lock = (WEB / "package-lock.json").read_bytes()
+    smaller_lock = without_tools(json.loads(lock))
+    encoded_lock = json.dumps(smaller_lock).encode()
+    with _build_lock():
+        if not (WEB / INSTALLED).exists() or (WEB / INSTALLED).read_bytes() not in (lock, encoded_lock):
+            with tempfile.TemporaryDirectory() as temporary:
+                staging_folder = Path(temporary)
+                shutil.copy(WEB / ".npmrc", staging_folder)
+                (staging_folder / "package.json").write_text(
+                    json.dumps(smaller_lock["packages"][""]), "utf-8"
+                )
+                (staging_folder / "package-lock.json").write_bytes(encoded_lock)
+                _run_npm(staging_folder, None)
+                shutil.rmtree(WEB / "node_modules", ignore_errors=True)
+                shutil.move(staging_folder / "node_modules", WEB / "node_modules")
+            (WEB / INSTALLED).write_bytes(encoded_lock)
+        _bundle(folder, APPLICATIONS)
+
+
+def without_tools(lock: dict[str, Any]) -> dict[str, Any]:
+    """Return a lock file that has only the bundler and the bundled packages, with the same versions and hashes."""
+    packages, kept_packages, pending_paths = lock["packages"], {}, [""]
+    while pending_paths:
+        if (path := pending_paths.pop()) in kept_packages:
+            continue
+        # The bundler's optional dependencies are its programs for each platform. The others' serve only Node.js.
+        groups = [
+            "dependencies",
+            "optionalDependencies" if path.endswith(f"/{BUNDLER}") else "devDependencies",
+        ]
+        package = {key: value for key, value in packages[path].items() if "dependencies" not in key.lower()}
+        for group in groups:
+            versions = packages[path].get(group, {})
+            package[group] = {
+                name: version
+                for name, version in versions.items()
+                if name == BUNDLER or not NPM_TOOLS.fullmatch(name)
+            }
+            pending_paths += (dependency_path(packages, path, name) for name in package[group])
+        kept_packages[path] = package
+    return {**lock, "packages": dict(sorted(kept_packages.items()))}
+
+
+def dependency_path(packages: dict[str, Any], path: str, name: str) -> str:
+    """Return the folder of a package's dependency, which Node.js looks for in the package and then above it."""
+    candidates = ((parent / "node_modules" / name).as_posix() for parent in (Path(path), *Path(path).parents))
+    return next(candidate for candidate in candidates if candidate in packages)
 
 
 def build_if_outdated() -> None:
@@ -118,26 +180,31 @@ def node() -> Path:
     return Path(spec.origin).parent / "bin" / "node"
 
 
-def install(timeout_s: float = TIMEOUT_S, folder: Path = WEB) -> None:
+def install(timeout_s: float | None = None, folder: Path = WEB) -> None:
     """Install a folder's locked npm packages, unless they are already installed. Raises CannotBuild."""
     lock, installed_lock = (folder / "package-lock.json").read_bytes(), folder / INSTALLED
     with _build_lock(folder):
         if installed_lock.exists() and installed_lock.read_bytes() == lock:
             return
-        npm = node().parents[1] / "lib" / "node_modules" / "npm" / "bin" / "npm-cli.js"
-        process = _run(str(node()), str(npm), "ci", "--fetch-retries=1", timeout_s=timeout_s, folder=folder)
-        if process.returncode != 0:
-            npm_error_code = next(
-                (line for line in process.stderr.splitlines() if "code E" in line), ""
-            ).rpartition(" ")[2]
-            raise CannotBuild(
-                f"npm could not install what {folder.name}/package-lock.json names "
-                f"({npm_error_code or process.returncode})"
-            )
+        _run_npm(folder, timeout_s)
         installed_lock.write_bytes(lock)
 
 
-def _run(*command: str, timeout_s: float = TIMEOUT_S, folder: Path = WEB) -> subprocess.CompletedProcess[str]:
+def _run_npm(folder: Path, timeout_s: float | None) -> None:
+    npm = node().parents[1] / "lib" / "node_modules" / "npm" / "bin" / "npm-cli.js"
+    process = _run(str(node()), str(npm), "ci", "--fetch-retries=1", timeout_s=timeout_s, folder=folder)
+    if process.returncode != 0:
+        npm_error_code = next(
+            (line for line in process.stderr.splitlines() if "code E" in line), ""
+        ).rpartition(" ")[2]
+        raise CannotBuild(
+            f"npm could not install what package-lock.json names ({npm_error_code or process.returncode})"
+        )
+
+
+def _run(
+    *command: str, timeout_s: float | None = None, folder: Path = WEB
+) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
             command, cwd=folder, capture_output=True, text=True, timeout=timeout_s, check=False

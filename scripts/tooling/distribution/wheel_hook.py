@@ -68,7 +68,7 @@ def _is_portal_wanted() -> bool:
 
 def _build_portal(folder: Path) -> None:
     try:
-        portal_build.build(folder)
+        portal_build.build_for_wheel(folder)
     except portal_build.CannotBuild as error:
         sys.exit(f"The portal cannot be built: {error}. {PORTAL_SWITCH}=0 installs the node without it.")
 
