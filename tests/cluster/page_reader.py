@@ -32,3 +32,15 @@ class PageReader:
         )
         assert result.returncode == status, f"{commands}\n{result.stdout}\n{result.stderr}"
         return result.stdout
+
+    def start(self, command, output_file):
+        """Start a command that the reader leaves running, and return its process."""
+        with output_file.open("wb") as output:
+            return subprocess.Popen(
+                ["bash", "-c", f"exec {command}"],
+                cwd=self._folder,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+            )

@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import signal
 from contextlib import AsyncExitStack
 
@@ -15,7 +14,9 @@ from consilium.cli.member.presets import PILOT_VERSIONS
 from consilium.contracts.kernel.key_uses import USES
 from consilium.contracts.people.protection import PROTECTIONS
 from consilium.contracts.registry import SHARED
+from consilium.runtime.files import write_atomically
 from consilium.runtime.net.ports import Reservation
+from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import processes
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.endpoint import endpoint_at
@@ -42,7 +43,8 @@ from tests.unit.gateway.smart.hospital import serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(900)]
 
-_, CREATE, JOIN, START, ENROL, SEND, ACCEPT, SIGN, ADOPT, *_ = code_blocks(PAGE, "sh")
+_, APPLY, START, SEND, ACCEPT, SIGN, APPROVE, *_ = code_blocks(PAGE, "sh")
+STEP_TIMEOUT_S = 240
 BUSY_MACHINE_FINDINGS = {"disk.slow", "store.full"}
 """Other tests can make the disk slow or nearly full, which is no fault of the page."""
 
@@ -54,6 +56,7 @@ class Hospital(Staff):
         super().__init__(index, ports[-1])
         self.folder, self.name, self.node = folder, name, folder / "node"
         self.file, self.command_count, self.child = folder / "member.toml", 0, None
+        self.apply, self.output_file = None, folder / "apply.log"
         self.reader = PageReader(folder, CONSILIUM_PASSPHRASE="a sentence of several words")
         self.reader.replacements = {"'St. Anna'": f"'{name}'"}
         write_files(folder, name, ports, backup_folder, issuer)
@@ -64,36 +67,58 @@ class Hospital(Staff):
         confirmed = re.sub(r"^(.* (?:approve|sign|grant) .*)$", r"\1 --yes", commands, flags=re.MULTILINE)
         return await asyncio.to_thread(self.reader.run, confirmed)
 
+    async def json(self, arguments):
+        """Run a command that only the test needs, and return its result."""
+        return json.loads(await asyncio.to_thread(self.reader.run, f"consilium {arguments} --json"))
+
+    def begin_apply(self):
+        """Start the command that the page leaves running. Its output goes to a file."""
+        self.command_count += len(APPLY.splitlines())
+        self.apply = self.reader.start(APPLY, self.output_file)
+
+    async def wait_for_output(self, pattern):
+        """Return the match once `apply` has printed it."""
+
+        async def search():
+            has_ended, output = self.apply.poll() is not None, self.output_file.read_text()
+            match = re.search(pattern, output)
+            assert match or not has_ended, output
+            return match
+
+        match = await Retry(first_s=0.2, max_s=0.5, within_s=STEP_TIMEOUT_S).poll(search)
+        assert match, self.output_file.read_text()
+        return match
+
     def start(self):
         """Stand in for `systemctl`, which needs root."""
         self.command_count += len(START.splitlines())
         self.child = processes.start_node(self.node, owned=True)
 
     def stop(self):
+        if self.apply is not None:
+            self.apply.terminate()
+            self.apply.wait(WITHIN_S)
         if self.child is not None:
             self.child.mark.send(signal.SIGKILL)
             self.child.wait(WITHIN_S)
 
     async def harden(self):
+        await self.wait_for_output("keys offline sign request-1.json")
         await self.type(ACCEPT)
         (offline_key,) = re.findall(r"\b[0-9a-f]{64}\b", await self.type(SIGN))
-        self.file.write_text(
-            self.file.read_text().replace('public_key = ""', f'public_key = "{offline_key}"')
-        )
-        apply, *approvals = ADOPT.splitlines()
-        self.reader.replacements["REQUEST"] = re.search(r"operators approve (\w+)", await self.type(apply))[1]
-        waiting = await command("apply", self.file)
+        text = self.file.read_text().replace('public_key = ""', f'public_key = "{offline_key}"')
+        write_atomically(self.file, text.encode())
+        self.reader.replacements["REQUEST"] = (await self.wait_for_output(r"operators approve (\w+)"))[1]
+        waiting = await self.json("apply member.toml")
         assert (waiting["changes"], [entry["for"] for entry in waiting["waiting"]]) == ([], ["operators"])
-        await self.type("\n".join(approvals))
-        keys = await command("keys", "online", "list", "--node", self.node)
+        await self.type(APPROVE)
+        await self.wait_for_output("The member matches its file")
+        assert await asyncio.to_thread(self.apply.wait, WITHIN_S) == 0
+        keys = await self.json("keys online list --node node")
         assert keys["offline_key"] == offline_key
         new_keys = {key["uses"][0]: key["key"] for key in keys["keys"] if len(key["uses"]) == 1}
         assert sorted(new_keys) == list(USES)
-        await wait_status(self.node, lambda status: status["wallet"]["key"] == new_keys["recording"])
-
-
-async def everyone(hospitals, commands):
-    return await asyncio.gather(*(hospital.type(commands) for hospital in hospitals))
+        return new_keys["recording"]
 
 
 async def see_the_outside_allergy(provider, st_anna, north):
@@ -112,7 +137,7 @@ async def see_the_outside_allergy(provider, st_anna, north):
     return account_at_st_anna
 
 
-async def test_four_hardened_members_share_an_allergy_after_ten_commands_each(tmp_path):
+async def test_four_hardened_members_share_an_allergy_after_seven_commands_each(tmp_path):
     provider = RefreshingProvider()
     async with AsyncExitStack() as stack:
         provider.issuer = await stack.enter_async_context(serving(provider.routes()))
@@ -127,41 +152,44 @@ async def test_four_hardened_members_share_an_allergy_after_ten_commands_each(tm
             for index, (card, name) in enumerate(NAMES_BY_CARD.items())
         ]
         st_anna, north = hospitals[:2]
-        await everyone(hospitals, CREATE)
+        for hospital in hospitals:
+            stack.callback(hospital.stop)
+            hospital.begin_apply()
         for sender in hospitals:
+            await sender.wait_for_output("Send .*card.json to the other members")
             for receiver in hospitals:
-                shutil.copy(sender.node / "card.json", receiver.folder / f"{sender.folder.name}.json")
-        outputs = await everyone(hospitals, JOIN)
-        assert len({re.search(r"chain id is (\w{64})", output)[1] for output in outputs}) == 1
+                card = (sender.node / "card.json").read_bytes()
+                write_atomically(receiver.folder / f"{sender.folder.name}.json", card)
+        assert (
+            len({(await hospital.wait_for_output(r"chain id is (\w{64})"))[1] for hospital in hospitals}) == 1
+        )
         reservation.yield_to_nodes()
         for hospital in hospitals:
             (hospital.folder / "recovery.key").unlink()
             hospital.start()
-            stack.callback(hospital.stop)
         for hospital in hospitals:
             await wait_healthy(hospital.node)
-        for output in await everyone(hospitals, ENROL):
-            assert "Enrol grace, omar and petra" in output
-            assert "first backup" in output
+        for hospital in hospitals:
+            await hospital.wait_for_output("Enrol grace, omar and petra")
+            await hospital.wait_for_output("first backup")
 
         rules = await command("governance", "rules", "--node", north.node)
         versions = {rule["name"]: rule["version"] for rule in rules["in_force"]}
         assert {name: versions.get(name, 0) for name in PILOT_VERSIONS} == PILOT_VERSIONS
         assert (versions["shared"], versions["claims"], "recovery" in versions) == (max(SHARED), 3, True)
 
-        for hospital in hospitals:
-            await hospital.harden()
-        assert [hospital.command_count for hospital in hospitals] == [10] * 4
+        recording_keys = await asyncio.gather(*(hospital.harden() for hospital in hospitals))
+        for hospital, key in zip(hospitals, recording_keys, strict=True):
+            await wait_status(hospital.node, lambda status, key=key: status["wallet"]["key"] == key)
+        assert [hospital.command_count for hospital in hospitals] == [7] * 4
         patient = await see_the_outside_allergy(provider, st_anna, north)
         async with session_at(st_anna.node) as session:
             assert await session.state(PROTECTIONS, bytes.fromhex(patient)) is not None
         assert await command("governance", "list", "--node", north.node) == []
         for hospital in hospitals:
-            assert await asyncio.to_thread(differences, hospital.node) == ["Take a backup with the new keys."]
+            assert await asyncio.to_thread(differences, hospital.node) == []
             assert not (hospital.folder / "recovery.key").exists()
 
-        await command("backup", "create", north.node)  # The timer does this every night.
-        await command("apply", st_anna.file)
         exported_file = tmp_path / "exported.toml"
         await command("member", "export", north.node, "--out", exported_file)
         plan = await command("plan", exported_file, "--prune", "--check")

@@ -210,7 +210,6 @@ async def founded_hospitals(programs, folder, count, sharing, settings=""):
     founders_file = replaced(
         FOUNDERS_FILE,
         {
-            'preset = "pilot"\n': "",
             json.dumps(tomllib.loads(FOUNDERS_FILE)["members"]): json.dumps(
                 [f"{card}.json" for card in cards]
             ),

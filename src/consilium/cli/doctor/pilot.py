@@ -16,7 +16,7 @@ from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, owners, secrets
 from consilium.cli.doctor.registrations import Registrations
 from consilium.cli.doctor.remote import is_payer_with_ledger
-from consilium.cli.member.presets import CONSOLE_VOTER, PILOT_FOUNDERS_MIN, PILOT_VERSIONS
+from consilium.cli.member.presets import CONSOLE_VOTER, PILOT_VALIDATORS_MIN, PILOT_VERSIONS
 from consilium.cli.member.record import read_record
 from consilium.config import backup_status
 from consilium.config.layout import wallet_path
@@ -175,9 +175,9 @@ def _network_gaps(node: ExaminedNode) -> Iterator[Gap]:
         yield Gap(
             "Vote to turn on the application recovery, because receptionists need it to register patients."
         )
-    if len({validator["institution"] for validator in status["validators"]}) < PILOT_FOUNDERS_MIN:
+    if len({validator["institution"] for validator in status["validators"]}) < PILOT_VALIDATORS_MIN:
         yield Gap(
-            f"Admit at least {PILOT_FOUNDERS_MIN} validators, because the failure of one stops this network."
+            f"Admit at least {PILOT_VALIDATORS_MIN} validators, because fewer cannot withstand a dishonest one."
         )
     if node.authority is not None and not node.authority.has_issuer:
         yield Gap(

@@ -24,9 +24,16 @@ if TYPE_CHECKING:
     from consilium.cli.member.run import Outcome
 
 PLAN_EPILOG: Final = example("consilium plan member.toml")
-APPLY_EPILOG: Final = example("consilium apply member.toml", "consilium apply member.toml --wait 10m")
+APPLY_EPILOG: Final = example(
+    "consilium apply member.toml",
+    "consilium apply member.toml --until-done",
+    "consilium apply member.toml --wait 10m",
+)
+NO_CHANGE: Final = "There is nothing to change."
 RETRY_FIRST_S: Final = 1.0
 RETRY_MAX_S: Final = 10.0
+UNTIL_DONE_WAIT: Final = "14d"
+"""How long `--until-done` waits without `--wait`. A request to the offline key lasts as long."""
 
 app = group()
 
@@ -77,38 +84,65 @@ def apply(
             "Repeat while something waits for the node or another member, and exit with status 3 after this time.",
         ),
     ] = "",
+    until_done: Annotated[
+        bool,
+        option(
+            "--until-done",
+            "Also wait for votes, the operators and the offline key, and say who must act next. Without --wait, "
+            "this lasts up to 14 days.",
+        ),
+    ] = False,
 ) -> None:
     """Create or change a member, so that it matches its file.
 
     The command lists what waits for the node, another member, a vote, the operators or the offline key. Run it again
-    afterwards, or if it was interrupted. It removes nothing without --prune, and never reactivates a person.
+    afterwards, or pass --until-done. An interrupted run can be repeated. It removes nothing without --prune, and
+    never reactivates a person.
     """
     from consilium.cli.member import differences
     from consilium.cli.member.member_file import read_member
     from consilium.cli.member.run import Outcome
 
+    if until_done and prunes:
+        raise Refused(
+            "cli.bad_value",
+            "--until-done reads the files again while you edit them, so run --prune separately",
+        )
+    wait = wait or (UNTIL_DONE_WAIT if until_done else "")
+    shown_sentences: set[str] = set()
     attempts = Retry(
         first_s=RETRY_FIRST_S, max_s=RETRY_MAX_S, within_s=duration(wait) / 1_000 if wait else 0
     ).schedule()
     outcome = Outcome()
 
     def show(console: Console) -> None:
-        _show(console, outcome, "Done")
+        _show(console, outcome, "Done", shown_sentences)
 
     report.stands({"changes": outcome.changes}, lambda console: show(console) if outcome.changes else None)
+    may_fail_once = False
     while True:
         outcome.kept.clear()
-        outcome.waiting[:] = [waiting for waiting in outcome.waiting if waiting.cause == "restart"]
+        outcome.notes[:] = dict.fromkeys(outcome.notes)
+        outcome.waiting[:] = dict.fromkeys(entry for entry in outcome.waiting if entry.cause == "restart")
         try:
             differences.apply(read_member(file, folder), outcome, prunes=prunes)
         except Refused as refusal:
-            if refusal.code in UNREACHABLE_CODES and asyncio.run(attempts.pause()):
+            if (may_fail_once or refusal.code in UNREACHABLE_CODES) and asyncio.run(attempts.pause()):
+                may_fail_once = False
                 continue
             raise
-        is_blocked = any(cause in ("node", "member") for cause, _ in outcome.waiting)
+        may_fail_once = until_done  # The next run may read a file that someone is still copying or saving.
+        causes = {cause for cause, _ in outcome.waiting}
+        is_blocked = bool(causes - {"restart"} if until_done else causes & {"node", "member"})
+        if until_done and not report.as_json:
+            show(report.console)
         if not is_blocked or not asyncio.run(attempts.pause()):
             break
+    if until_done:
+        shown_sentences.difference_update(text for _, text in outcome.waiting)
     report.result(_json(outcome), show)
+    if until_done and not outcome.waiting and not outcome.kept:
+        report.note("The member matches its file.")
     if wait and is_blocked:
         raise typer.Exit(ExitStatus.UNREACHABLE)
 
@@ -125,15 +159,22 @@ def _json(outcome: Outcome) -> dict[str, Any]:
     }
 
 
-def _show(console: Console, outcome: Outcome, changes_heading: str) -> None:
+def _show(
+    console: Console, outcome: Outcome, changes_heading: str, shown_sentences: set[str] | None = None
+) -> None:
+    """Print an outcome's sentences, except those in `shown_sentences`, to which it adds them."""
+    shown_sentences = set() if shown_sentences is None else shown_sentences
     sentences_by_heading = {
         changes_heading: outcome.changes,
         "Kept": outcome.kept,
         "Waiting": [text for _, text in outcome.waiting],
         "Notes": list(dict.fromkeys(outcome.notes)),
     }
-    lines = [] if outcome.changes else ["There is nothing to change."]
-    for heading, sentences in sentences_by_heading.items():
+    lines = [] if outcome.changes or NO_CHANGE in shown_sentences else [NO_CHANGE]
+    shown_sentences.add(NO_CHANGE)
+    for heading, all_sentences in sentences_by_heading.items():
+        sentences = [sentence for sentence in all_sentences if sentence not in shown_sentences]
+        shown_sentences.update(sentences)
         lines += [f"{heading}:", *(f"  {sentence}" for sentence in sentences)] if sentences else []
     for line in lines:  # Ids stay whole, and lines stay unbroken, because people compare and copy them.
         console.print("".join(filter(str.isprintable, line)), markup=False, soft_wrap=True)

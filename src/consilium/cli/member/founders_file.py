@@ -124,13 +124,6 @@ def read_founders(path: Path) -> Founders:
         settings = terms.settings_from({"sensitive_threshold_min": threshold_min, **document.settings})
     except Refused as refusal:
         raise Refused(refusal.code, f"{file.place('settings')}: {refusal.detail}") from None
-    if document.preset and len(document.members) < presets.PILOT_FOUNDERS_MIN:
-        raise invalid(
-            file,
-            "members",
-            "a pilot needs four founders, so that it withstands one faulty member. Two or three hospitals can start "
-            "without `preset`, but with two, either one's outage stops both (docs/reference/member-file.md)",
-        )
     if document.preset and len(set(document.issuers)) < presets.PILOT_ISSUERS_MIN:
         raise invalid(file, "issuers", "a pilot needs two issuers, because none can license its own staff")
     if "providers" in file.document and not (document.sharing and document.providers):

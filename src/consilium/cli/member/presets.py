@@ -21,6 +21,11 @@ PILOT_VERSIONS: Final = {
     "claims": 3,
 }
 """The applications with known privacy weaknesses are off, and claims publish no marks."""
-PILOT_FOUNDERS_MIN: Final = 4
+PILOT_VALIDATORS_MIN: Final = 4
+"""The number of validators that withstands a dishonest one. `doctor` reports a pilot that has fewer."""
+FAULT_WARNINGS: Final = {
+    2: "With two founders, either one's outage stops the ledger for both. Admit two more validators when you can.",
+    3: "Three founders survive one outage, but no dishonest member. Admit a fourth validator when you can.",
+}
 PILOT_ISSUERS_MIN: Final = 2
 CONSOLE_VOTER: Final = "console.operator"

@@ -91,6 +91,8 @@ def test_plan_changes_nothing_and_says_what_apply_then_does(file):
     assert config.rpc.require_token
     assert roles_of(file, "omar") == ["clinician", "porter"]
     assert run("apply", file, "--wait", "1s", status=3)["waiting"][0]["for"] == "node"
+    assert run("apply", file, "--until-done", "--wait", "1s", status=3)["waiting"][0]["for"] == "node"
+    assert run("apply", file, "--until-done", "--prune", status=2)["error"]["code"] == "cli.bad_value"
 
 
 @pytest.mark.extended

@@ -43,6 +43,13 @@ def versions_in(genesis):
     return {rule.name: rule.version for rule in codec.decode(body, FoundRules, len(body)).rules}
 
 
+@pytest.mark.parametrize("omitted_cards", [', "d.json"', ', "c.json", "d.json"'])
+def test_two_or_three_founders_get_the_presets_choices(path, omitted_cards):
+    genesis = genesis_of(path, PILOT.replace(omitted_cards, ""))
+    assert len(genesis.validator_set.validators) < 4
+    assert versions_in(genesis) == versions_in(genesis_of(path, PILOT))
+
+
 def test_the_pilot_preset_needs_no_vote(path):
     genesis = genesis_of(path, PILOT)
     versions, default_versions = (
@@ -80,7 +87,6 @@ def test_equivalent_files_and_the_command_give_one_chain_id(path):
     [
         ("2025-01-01", "2999-01-01", "in the past"),
         ("2025-01-01", "2025-01-01T10:00:00", "offset"),
-        (', "d.json"', "", "four founders"),
         ('"d.json"', '"e.json"', "e.json is missing"),
         ('"d.json"', '"c.json"', "the same node_key"),
         ('"A", "B"', '"A"', "two issuers"),

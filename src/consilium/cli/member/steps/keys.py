@@ -81,7 +81,7 @@ def _update_online_keys(run: Run, table: OfflineKeyTable, *, may_submit: bool) -
             "`consilium keys offline request-replacement`.",
         )
     if not (missing_uses := _missing_uses(run, table, key_set, now_ms)):
-        return None
+        return None if run.is_dry else _activate_accepted_keys(run)
     sequence, folder = key_set.sequence + 1 if key_set else 1, run.member.path(table.folder)
     request_path, signed_path = folder / f"request-{sequence}.json", folder / f"signed-{sequence}.json"
     if (signed_file := _usable_file(run, signed_path, sequence, missing_uses, now_ms)) is not None:
@@ -99,6 +99,17 @@ def _update_online_keys(run: Run, table: OfflineKeyTable, *, may_submit: bool) -
     return run.wait(
         "offline key", f"Run `{command}` on the offline machine, and {verb} {shlex.quote(str(signed_path))}."
     )
+
+
+def _activate_accepted_keys(run: Run) -> None:
+    """Switch the wallet to the keys that the operators have approved, so that this run's backup includes the switch.
+
+    The node does the same, but possibly only after the run.
+    """
+    refreshed_wallet = run.on_ledger(lambda session: offline_keys.refreshed(session, run.wallet))
+    if refreshed_wallet.encoded() != run.wallet.encoded():
+        run.on_ledger(_wallet_file(run).refresh)
+        run.reload_wallet()
 
 
 def _missing_uses(run: Run, table: OfflineKeyTable, key_set: KeySet | None, now_ms: int) -> list[KeyUses]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from consilium.cli.context.nodes import target
+from consilium.cli.member import presets
 from consilium.cli.member.documents import invalid
 from consilium.cli.member.founders_file import Founders, read_cards, read_founders
 from consilium.cli.member.member_file import Member
@@ -102,6 +103,8 @@ def _install_genesis(run: Run, network_files: NetworkFiles) -> None:
     )
     run.outcome.chain_id = genesis.chain_id.hex()
     run.outcome.notes.append("Compare the chain id with the other members by telephone.")
+    if founders and (warning := presets.FAULT_WARNINGS.get(len(founders.cards))):
+        run.outcome.notes.append(warning)
 
 
 def _accept_invitation(run: Run, path: Path) -> None:
@@ -181,14 +184,10 @@ def _update_peers(run: Run, network_files: NetworkFiles) -> None:
 def connect(run: Run) -> None:
     """Find out whether the ledger's part of the file can be applied now, and otherwise what it waits for."""
     start_command = shlex.join(["consilium", "node", "start", str(run.folder)])
-    stopped_text = (
-        f"Start the node's service or `{start_command}`, and apply the file again for staff and keys."
-    )
+    stopped_text = f"Staff and keys need a running node, so start its service or `{start_command}`."
     if run.member.config.node.is_remote:
         start_command = shlex.join(["consilium", "gateway", "start", str(run.folder)])
-        stopped_text = (
-            f"Start the gateway with `{start_command}`, and apply the file again for staff and keys."
-        )
+        stopped_text = f"Staff and keys need a running gateway, so start it with `{start_command}`."
     if not run.has_joined:
         return run.wait("node", stopped_text)
     try:
