@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
@@ -124,10 +125,10 @@ class ChainView:
     # The methods below block on the disk.
 
     def _summary(self, header: Header) -> values.BlockSummary:
-        try:
-            transaction_count = len(self._store.transactions(header.height).ids)
-        except Refused:  # The node has only this block's header.
-            transaction_count = None
+        transaction_count = None
+        if not 0 < header.height < self._store.lowest_whole:
+            with suppress(Refused):  # The node may have pruned the block meanwhile.
+                transaction_count = len(self._store.transactions(header.height).ids)
         proposer = Hex32(header.primary) if header.height else None
         proposer_name = "" if proposer is None else self._node_name(proposer)
         return values.BlockSummary(

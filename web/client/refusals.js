@@ -247,7 +247,7 @@ export default {
   "config.pilot": ["The member lacks something that a pilot requires.", "Make the change that the message describes. If the member has a file, change that and apply it."],
   "config.port_taken": ["Another program is using a port that is configured for this node.", "Stop that program, or change `port` in the section that the message names (0 picks a free port). If you change the `[p2p]` port, tell the other institutions."],
   "config.unknown_key": ["The configuration file or the environment contains an unknown setting.", "Check the spelling against the valid keys in the message. If the setting belongs to a newer release, install that release or remove the setting."],
-  "config.unreadable": ["The system does not let this process read the file.", "Run the program as the node's user (`sudo -u USER`). If that user does not own the file, change its owner (`chown`)."],
+  "config.unreadable": ["The path is not a file, or the system does not let this process read it.", "Check the path. If permission is denied, run the program as the node's user (`sudo -u USER`), and make that user the file's owner (`chown`)."],
   "config.unsafe": ["Strict mode is on, and the configuration has unsafe settings.", "Make each change that the message lists, and start the process again."],
   "consent.already_revoked": ["The consent has already been revoked.", "Nothing to do."],
   "consent.bad_depths": ["The provisions must be one root at depth 0, followed by exceptions of increasing depth.", "List the root first, and each exception after the provision that it overrides."],

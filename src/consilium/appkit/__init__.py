@@ -76,7 +76,7 @@ if TYPE_CHECKING:
         sheet,
         table,
     )
-    from consilium.appkit.cli.parameters import argument, option, variant
+    from consilium.appkit.cli.parameters import argument, duration_option, option, variant
     from consilium.appkit.cli.pasted_codes import codes_in
     from consilium.appkit.cli.patient_lists import patients_in
     from consilium.appkit.cli.runner import reported
@@ -276,6 +276,7 @@ __all__ = [
     "demo_actors",
     "digits",
     "duration",
+    "duration_option",
     "error_value",
     "exact",
     "example",

@@ -81,9 +81,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "node join` adds `genesis.json`.",
         ),
         "config.unreadable": _entry(
-            "The system does not let this process read the file.",
-            "Run the program as the node's user (`sudo -u USER`). If that user does not own the file, "
-            "change its owner (`chown`).",
+            "The path is not a file, or the system does not let this process read it.",
+            "Check the path. If permission is denied, run the program as the node's user (`sudo -u USER`), and "
+            "make that user the file's owner (`chown`).",
         ),
     },
     "Creating a network": {

@@ -49,6 +49,8 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
             raw = file.read(bytes_max + 1)
     except FileNotFoundError:
         raise Refused("config.missing", f"{path}: there is no such file{unmounted(path.parent)}") from None
+    except IsADirectoryError:
+        raise Refused("config.unreadable", f"{path} is a folder, but a file is needed") from None
     except PermissionError as error:
         raise Refused("config.unreadable", f"{path}: {error.strerror}") from None
     except OSError as error:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, cached_property
 from importlib import import_module
+from itertools import takewhile
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -17,6 +19,15 @@ from consilium.appkit.cli.values import use_fast_conversion
 from consilium.ledger.errors import Refused
 
 _F = TypeVar("_F", bound=Callable[..., Any])
+
+_NODE_HELP: Final = re.compile(r"\bnode's folder|\bfolder of .*\b(node|validator)\b")
+
+
+def takes_node_as_argument(parameters: Sequence[Any]) -> bool:
+    """Return whether a command has no option `--node`, and the help of its first argument describes a node."""
+    arguments = [parameter for parameter in parameters if parameter.param_type_name == "argument"]
+    has_option = any("--node" in parameter.opts for parameter in parameters)
+    return bool(arguments and not has_option and _NODE_HELP.search(arguments[0].help or ""))
 
 
 class Command(TyperCommand):
@@ -32,6 +43,7 @@ class Command(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. If several required parameters are missing, name all of them in the error."""
+        args = self._with_node_first(ctx, args)
         original_args = list(args)
         for parameter in self.get_params(ctx):
             use_fast_conversion(parameter)
@@ -46,6 +58,16 @@ class Command(TyperCommand):
                 error.param, error.param_type = None, "options" if missing_names[0][0] == "-" else "arguments"
                 error.param_hint = f"{', '.join(missing_names[:-1])} and {missing_names[-1]}"
             raise
+
+    def _with_node_first(self, ctx: Any, args: list[str]) -> list[str]:
+        """Turn `--node NODE` into the first argument, if this command takes its node there."""
+        if takes_node_as_argument(self.get_params(ctx)):
+            for index, word in enumerate(takewhile("--".__ne__, args)):
+                if word.startswith("--node="):
+                    return [word.partition("=")[2], *args[:index], *args[index + 1 :]]
+                if word == "--node" and index + 1 < len(args):
+                    return [args[index + 1], *args[:index], *args[index + 2 :]]
+        return args
 
     def _missing_parameters(self, ctx: Any, args: list[str]) -> list[str]:
         parsed_values, _, _ = self.make_parser(ctx).parse_args(args=args)

@@ -186,6 +186,14 @@ class NameResolver:
         """Return an identity's name for JSON output, or an empty string if none is known."""
         return self._display_names.called(identifier)
 
+    def name_and_id(self, identifier: bytes) -> str:
+        """Format an identity for a table that a patient may save or print, where an id alone would tell her nothing.
+
+        On a terminal, the table itself replaces the id with the name.
+        """
+        name = "" if self._is_short else self.called(identifier)
+        return f"{name}, {identifier.hex()}" if name else identifier.hex()
+
     def digits(self, identifier: bytes) -> str:
         """Format an id as hexadecimal (a prefix on a terminal), never as a name."""
         return self._display_names.short(identifier) if self._is_short else identifier.hex()

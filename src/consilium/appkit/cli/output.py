@@ -76,6 +76,8 @@ UNREACHABLE_CODES: Final = frozenset(
     }
 )
 INTERNAL_CODES: Final = frozenset({"cli.internal", "contract.fault", "rpc.internal"})
+WRONG_PATH_ERRNOS: Final = (errno.ENAMETOOLONG, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
+"""Errors that usually come from a path that the user typed, and so are not reported as bugs."""
 FILE_COLUMNS: Final = 400
 SHEET: Final = ("what", "value")
 """The columns of a table that describes a single object."""
@@ -294,9 +296,10 @@ def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
             raise _halted(report, cause) from None
         if isinstance(error, (typer.Exit, typer.Abort, typer.BadParameter)) or is_usage(error):
             raise
-        # only user input can be this long
-        if isinstance(cause, OSError) and cause.errno == errno.ENAMETOOLONG:
-            report.error("cli.unreadable", f"{str(cause.filename)[:100]}…: {cause.strerror}")
+        if isinstance(cause, OSError) and cause.errno in WRONG_PATH_ERRNOS and cause.filename is not None:
+            path = str(cause.filename)
+            shown_path = f"{path[:100]}…" if cause.errno == errno.ENAMETOOLONG else path
+            report.error("cli.unreadable", f"{shown_path}: {cause.strerror}")
             raise typer.Exit(exit_status("cli.unreadable")) from None
         if (disk_error := disk_errors.refusal_of(cause)) is not None:
             report.error(disk_error.code, disk_error.detail)

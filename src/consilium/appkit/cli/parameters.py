@@ -12,13 +12,15 @@
 
 from __future__ import annotations
 
+import math
 from copy import copy
 from typing import Any, Final
 
 import typer
 
 from consilium.appkit.cli import completion
-from consilium.appkit.cli.inputs import identity_id, purpose_code
+from consilium.appkit.cli.inputs import duration, identity_id, purpose_code
+from consilium.ledger.errors import Refused
 
 COMPLETIONS: Final[dict[Any, Any]] = {identity_id: completion.names, purpose_code: completion.purposes}
 """The shell completion for the values that each parser accepts."""
@@ -28,6 +30,36 @@ def option(usage: str, help: str, **settings: Any) -> Any:
     """Declare an option. `usage` is the flag, followed by the name of its value if help should show one."""
     flag, _, metavar = usage.partition(" ")
     return typer.Option(flag, metavar=metavar or None, help=help, **_with_completion(settings))
+
+
+def duration_option(
+    flag: str,
+    help: str,
+    unit: str,
+    *,
+    min: int = 0,
+    max: float = math.inf,
+    is_whole: bool = True,
+    **settings: Any,
+) -> Any:
+    """Declare an option that takes a duration such as `2w`, or a plain number, and yields a number of `unit`.
+
+    `unit` is `seconds`, `minutes` or `days`. With `is_whole`, the duration must be a whole number of them.
+    """
+
+    def parse(text: str) -> float:
+        try:
+            count = float(text)
+        except ValueError:
+            count = duration(text) / duration(f"1 {unit}")
+        if not (math.isfinite(count) and min <= count <= max) or (is_whole and not count.is_integer()):
+            bounds = f"at least {min:,}" if max == math.inf else f"{min:,} to {max:,}"
+            raise Refused(
+                "cli.bad_value", f"{flag} {text[:100]}: expected {bounds}{' whole' * is_whole} {unit}"
+            )
+        return int(count) if is_whole else count
+
+    return option(f"{flag} DURATION", f"{help} A plain number means {unit}.", parser=parse, **settings)
 
 
 def argument(metavar: str, help: str, **settings: Any) -> Any:

@@ -8,7 +8,7 @@ from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.parameters import argument, duration_option, option, variant
 from consilium.appkit.cli.signing import anybody, committed, institution, signed
 from consilium.cli.consent.commands import class_codes
 from consilium.client.events import wait_until_visible
@@ -113,7 +113,10 @@ async def name_executor(
     session: Session,
     executor: Annotated[bytes, argument("ID", "The executor's own patient account.", parser=identity_id)],
     days: Annotated[
-        int, option("--days N", "How long the access lasts after the death.", min=1, max=EXECUTOR_DAYS_MAX)
+        int,
+        duration_option(
+            "--days", "How long the access lasts after the death.", "days", min=1, max=EXECUTOR_DAYS_MAX
+        ),
     ] = EXECUTOR_DAYS,
     classes: Annotated[
         list[str] | None,

@@ -54,7 +54,7 @@ def _row(opening: Opening) -> tuple[object, ...]:
     visits = (f"{care.kind} of {when(care.start_ms)}" for care in sorted(opening.care))
     return (
         when(opening.start_ms),
-        opening.reader.hex(),
+        naming.current().name_and_id(opening.reader),
         ", ".join(opening.roles.values()),
         "; ".join((opening.purpose, *visits, *map(sanitise_name, sorted(opening.reasons)))),
         opening.records,

@@ -555,6 +555,8 @@ def change_passphrase(
             f"{place}: a token or command provides the passphrase; use `consilium keys protect`",
         )
     path = place if config is None else wallet_path(config)
+    if not path.exists():
+        raise Refused("cli.unreadable", f"{path}: there is no such wallet or folder")
     old_passphrase = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
     new_passphrase = passphrase(
         new_passphrase_file, f"{path} (new passphrase)", confirm=True, variable=NEW_VARIABLE

@@ -13,7 +13,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, plural
-from consilium.appkit.cli.parameters import option, variant
+from consilium.appkit.cli.parameters import duration_option, option, variant
 from consilium.appkit.cli.signing import signed
 from consilium.cli.context.nodes import config_of
 from consilium.cli.context.voting_wallet import voting_institution
@@ -52,7 +52,7 @@ async def leave(
     ],
     out: Annotated[Path, variant(options.OutFile, "The handover file for the successor.", parser=None)],
     no_wait: Annotated[bool, option("--no-wait", "Start the handover, and report what is left.")] = False,
-    timeout_s: Annotated[int, option("--timeout SECONDS", "How long to wait.", min=0)] = 86_400,
+    timeout_s: Annotated[int, duration_option("--timeout", "How long to wait.", "seconds", min=0)] = 86_400,
     passphrase_file: OperatorPassphrase = None,
 ) -> Answer:
     """Leave the network without making any record unreadable. If it is interrupted, run it again.

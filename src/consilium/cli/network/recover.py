@@ -13,7 +13,7 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import open_wallet, when
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.parameters import argument, duration_option, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
 from consilium.ledger.crypto import SigningKey
@@ -54,7 +54,10 @@ def recover(
         bool, option("--confirm", "Confirm that you have entered the lost revocations and erasures again.")
     ] = False,
     timeout_s: Annotated[
-        int, option("--timeout SECONDS", "How long to wait for the other nodes and their blocks.", min=1)
+        int,
+        duration_option(
+            "--timeout", "How long to wait for the other nodes and their blocks.", "seconds", min=1
+        ),
     ] = 60,
     wallet_file: Annotated[
         Path | None,

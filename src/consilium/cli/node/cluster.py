@@ -18,7 +18,7 @@ from rich.table import Table
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import beginning, duration, when
 from consilium.appkit.cli.output import Answer, Report, example, one_line, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, duration_option, option
 from consilium.appkit.cli.runner import reported
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import terms
@@ -117,7 +117,14 @@ def start(
     only: OnlyOption = None,
     timeout_s: Annotated[
         float,
-        option("--timeout", "How many seconds to wait for every node to become healthy.", min=1, max=3_600),
+        duration_option(
+            "--timeout",
+            "How long to wait for every node to become healthy.",
+            "seconds",
+            is_whole=False,
+            min=1,
+            max=3_600,
+        ),
     ] = clusters.START_TIMEOUT_S,
 ) -> Answer:
     """Start the stopped nodes and wait until all are healthy. They keep running after this command exits."""
@@ -166,7 +173,15 @@ def stop(
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
-        float, option("--timeout", "How many seconds to wait before killing a node.", min=0, max=3_600)
+        float,
+        duration_option(
+            "--timeout",
+            "How long to wait before killing a node.",
+            "seconds",
+            is_whole=False,
+            min=0,
+            max=3_600,
+        ),
     ] = clusters.STOP_TIMEOUT_S,
 ) -> None:
     """Stop the running nodes, and kill any that exceed the timeout.

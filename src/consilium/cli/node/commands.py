@@ -28,7 +28,7 @@ from consilium.client import wallet as wallets
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.addresses import ALL_INTERFACES, HOST_RPC_PORT, THIS_MACHINE
 from consilium.config.editor import change_config
-from consilium.config.layout import CARD_FILE, CONFIG_FILE
+from consilium.config.layout import CARD_FILE, CONFIG_FILE, require_node
 from consilium.config.loader import variable_of
 from consilium.config.sections.values import host_and_port
 from consilium.database.layout import was_created
@@ -275,6 +275,7 @@ def set_keys(
     new_settings = dict(change.partition("=")[::2] for change in changes if "=" in change)
     if len(new_settings) != len(changes):
         raise Refused("cli.bad_value", "expected KEY=VALUE, each key once")
+    require_node(folder)
     if "p2p.port" in new_settings:
         from consilium.node.membership.moves import note_current_address
 

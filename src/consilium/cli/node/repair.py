@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, plural
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, duration_option, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import target
 from consilium.ledger.errors import Refused
@@ -30,7 +30,7 @@ def wait_repaired(
     node: Annotated[
         str, argument("[DIR|URL]", "The node's folder or RPC address.", show_default="the current folder")
     ] = ".",
-    timeout_s: Annotated[int, option("--timeout SECONDS", "How long to wait.", min=0)] = 3_600,
+    timeout_s: Annotated[int, duration_option("--timeout", "How long to wait.", "seconds", min=0)] = 3_600,
     accepted_lost_count: Annotated[
         int,
         option("--accept-lost-envelopes COUNT", "Succeed although up to this many records are lost.", min=0),

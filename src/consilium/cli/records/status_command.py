@@ -13,7 +13,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.parameters import argument, duration_option, variant
 from consilium.appkit.cli.signing import unsigned
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.durability import durability_of, wait_until_durable
@@ -35,7 +35,8 @@ async def status(
     records: Annotated[list[str] | None, argument("[RECORD]...", "The records' ids.")] = None,
     patient: Annotated[bytes | None, variant(options.Patient, "Show all records of this patient.")] = None,
     wait_s: Annotated[
-        int | None, option("--wait SECONDS", "Wait until all are durable, and fail after this time.", min=0)
+        int | None,
+        duration_option("--wait", "Wait until all are durable, and fail after this time.", "seconds", min=0),
     ] = None,
 ) -> Answer:
     """Show whether records are durable: held by enough custodians to survive the loss of an institution.

@@ -16,6 +16,7 @@ from consilium.appkit import (
     Node,
     anybody,
     argument,
+    duration_option,
     option,
     options,
     reported,
@@ -53,7 +54,7 @@ WhatOption = Annotated[
     ),
 ]
 SinceOption = Annotated[PastTime | None, option("--since TIME", f"The start time: {past_times}", parser=past)]
-DaysOption = Annotated[int | None, option("--days DAYS", "How many days.", min=1, max=3_660)]
+DaysOption = Annotated[int | None, duration_option("--days", "The period to show.", "days", min=1, max=3_660)]
 TargetOption = Annotated[
     str,
     option(

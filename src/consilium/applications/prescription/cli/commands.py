@@ -13,6 +13,7 @@ from consilium.appkit import (
     StoreLocation,
     argument,
     committed,
+    duration_option,
     example,
     group,
     identity_id,
@@ -108,9 +109,10 @@ def _order_or_file(
     ] = 0,
     every: Annotated[
         int,
-        option(
-            "--every DAYS",
-            "The minimum number of days between fills.",
+        duration_option(
+            "--every",
+            "The minimum time between fills.",
+            "days",
             min=0,
             max=366,
             show_default="no wait",

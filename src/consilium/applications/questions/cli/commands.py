@@ -17,6 +17,7 @@ from consilium.appkit import (
     completion,
     digits,
     duration,
+    duration_option,
     example,
     folder_of,
     group,
@@ -569,7 +570,10 @@ async def contribute(
     aggregation: AggregationArgument,
     chosen: Node,
     wait: Annotated[
-        int, option("--wait SECONDS", "How long to wait for the other institutions.", min=0, max=WAIT_S_MAX)
+        int,
+        duration_option(
+            "--wait", "How long to wait for the other institutions.", "seconds", min=0, max=WAIT_S_MAX
+        ),
     ] = 600,
     shelf: ShelfOption = None,
 ) -> Answer:
@@ -649,7 +653,9 @@ async def publish_model(
     ] = None,
     lookback: Annotated[
         int,
-        option("--lookback DAYS", "How old a patient's measurement may be.", min=1, max=LOOKBACK_DAYS_MAX),
+        duration_option(
+            "--lookback", "How old a patient's measurement may be.", "days", min=1, max=LOOKBACK_DAYS_MAX
+        ),
     ] = LOOKBACK_DAYS_DEFAULT,
 ) -> Answer:
     """Publish a calibrated logistic model, so that institutions can adopt it for single patients."""

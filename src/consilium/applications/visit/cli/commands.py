@@ -19,6 +19,7 @@ from consilium.appkit import (
     committed,
     digits,
     duration,
+    duration_option,
     example,
     format_local_time as written,
     group,
@@ -116,7 +117,13 @@ async def offer(
     ],
     minutes: Annotated[
         int,
-        option("--minutes", "How long one visit lasts.", min=contract.MINUTES_MIN, max=contract.MINUTES_MAX),
+        duration_option(
+            "--minutes",
+            "How long one visit lasts.",
+            "minutes",
+            min=contract.MINUTES_MIN,
+            max=contract.MINUTES_MAX,
+        ),
     ] = 20,
     places: Annotated[
         int, option("--places", "The number of consecutive slots.", min=1, max=contract.PLACES_MAX)
@@ -190,7 +197,7 @@ async def list_(
     session: Session,
     chosen: Node,
     days: Annotated[
-        int, option("--days", "The number of days to show before and after today.", min=1, max=30)
+        int, duration_option("--days", "The period to show before and after today.", "days", min=1, max=30)
     ] = 7,
     names: Annotated[
         bool, option("--names", "Include the names and phone numbers that patients gave you.")

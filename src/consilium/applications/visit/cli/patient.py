@@ -14,6 +14,7 @@ from consilium.appkit import (
     anybody,
     argument,
     committed,
+    duration_option,
     example,
     format_local_time as written,
     group,
@@ -101,7 +102,9 @@ def clinic_or_patient(
 async def offers(
     session: Session,
     clinic: Clinic,
-    days: Annotated[int, option("--days", "The number of days to show, from today.", min=1, max=60)] = 7,
+    days: Annotated[
+        int, duration_option("--days", "The period to show, from today.", "days", min=1, max=60)
+    ] = 7,
     who: ClinicianOption = None,
 ) -> Answer:
     """List a clinic's free times, in your own time zone."""
