@@ -117,12 +117,12 @@ def show(
 
 
 def _read_newcomer(
-    wallet_file: Annotated[Path | None, variant(options.Wallet, "The newcomer's wallet.")] = None,
+    wallet_file: Annotated[Path | None, variant(options.Wallet, "The wallet to enrol.")] = None,
     request: Annotated[
         Path | None,
         option(
             "--request FILE",
-            "Instead of --wallet, a JSON file with the newcomer's `key`, `encryption_key` and `proof`.",
+            "Instead of --wallet, a JSON file with the new identity's `key`, `encryption_key` and `proof`.",
         ),
     ] = None,
     passphrase_file: options.PassphraseFile = None,

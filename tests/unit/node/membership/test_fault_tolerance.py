@@ -72,7 +72,7 @@ def test_blocks_that_this_node_fetched_to_catch_up_count_against_nobody():
     assert north.commit(0, [])["missing_votes"] == []
 
 
-def test_a_link_counts_as_broken_only_while_both_ends_say_so():
+def test_a_link_counts_as_broken_only_while_both_ends_report_it():
     north = North()
     north.watch.handle(WEST, codec.encode(Unreachable([EAST, SOUTH])))
     assert north.watch.status()["failures_tolerated"] == 1
