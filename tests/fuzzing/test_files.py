@@ -26,6 +26,13 @@ def test_a_brace_in_a_namespace_is_refused():
         files.read_cda(sample.replace(b"XMLSchema-instance", b"}"))
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("control_word", [rb"\f0\fcharset", rb"\fcharset0\f"])
+def test_a_font_with_an_endless_number_does_not_exhaust_the_reader(control_word):
+    content = rb"{\rtf1{\fonttbl{" + control_word + b"9" * 5_000 + rb"}}Takes sertraline.}"
+    assert "Takes sertraline." in files.file_text.read_file("application/rtf", content).text
+
+
 @pytest.mark.soak
 @pytest.mark.timeout(0)
 @pytest.mark.parametrize("name", files.READERS)
