@@ -619,3 +619,37 @@ async def test_a_sender_that_is_no_custodian_warns_that_the_patient_may_have_wit
                 ada, await sdk.withholding.plan_records(ada, [bytes.fromhex(record_id)])
             )
             await eventually(outlook, ("released", True))
+
+
+async def test_a_doctor_who_only_follows_the_patient_learns_of_a_replaced_file(reserved_port):
+    port = reserved_port()
+    async with LocalCluster(2) as cluster:
+        ada = await claimed_session(cluster, port)
+        subject = {"reference": f"Patient/{ada.identity.hex()}"}
+        async with two_gateways(cluster, port, ada.identity) as sides:
+            moss, reason = sides.moss, {"Access-Reason": "New patient"}
+            assert (
+                await moss.put(f"/staff/following/{ada.identity.hex()}", {}, headers=reason)
+            ).status == 200
+            file, file_url = {"resourceType": "Binary", "securityContext": subject}, uuid4().urn
+            letter = {"resourceType": "DocumentReference", "status": "current", "subject": subject}
+            letter["content"] = [{"attachment": {"contentType": "text/plain", "url": file_url}}]
+            entries = [
+                {
+                    "fullUrl": url,
+                    "resource": resource,
+                    "request": {"method": "POST", "url": resource["resourceType"]},
+                }
+                for url, resource in ((uuid4().urn, letter), (file_url, file | encoded("Ramipril 5 mg")))
+            ]
+            bundle = {"resourceType": "Bundle", "type": "transaction", "entry": entries}
+            reply = await sides.sender.post("/fhir", bundle)
+            file_id = reply.json["entry"][1]["response"]["location"].split("Binary/")[1].split("/")[0]
+            (item,) = await expect_items(moss, "letter", 1)
+            for dose in ("2.5", "10"):
+                await moss.post(f"/staff/inbox/{item['id']}/acknowledgement", {"version": item["version"]})
+                await expect_items(moss, "letter", 0)
+                corrected_file = file | {"id": file_id} | encoded(f"Ramipril {dose} mg")
+                assert (await sides.sender.put(f"/fhir/Binary/{file_id}", corrected_file)).status == 200
+                (item,) = await expect_items(moss, "letter", 1)
+                assert item["parts"][0]["change"] == "corrected"

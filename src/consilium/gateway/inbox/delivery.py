@@ -219,7 +219,7 @@ class Delivery:
             change = "" if part.change == "outdated" else part.change
         else:
             is_completion = part.resource_type == "DiagnosticReport" and stage_of(resource) < Stage.CORRECTED
-            change = "" if is_completion else "corrected"
+            change = "" if is_completion and successor_id not in reading.corrected_files else "corrected"
         is_critical = new_part.is_critical or part.is_critical
         return replace(
             self._with_previous(new_part, part), change=change, is_critical=is_critical, is_late=part.is_late

@@ -97,7 +97,7 @@ def notices_of(entry: Entry, *, is_sensitive: bool, ranking: Ranking = rank) -> 
             )
         }
     if entry.type == "DocumentReference" and _is_letter(resource):
-        return {"letter": part(title, subject, _files(_attachments(resource)))}
+        return {"letter": part(title, subject, _files(attachments(resource)))}
     if entry.type == "ServiceRequest" and orders.is_referral(resource):
         priority = text(resource.get("priority"))
         return {"referral": part(title, subject, priority, value=priority)}
@@ -131,7 +131,7 @@ def _title(resource: Resource) -> str:
     concepts = parts([resource.get("code"), *parts(resource.get("type")), *parts(resource.get("reasonCode"))])
     titles = (
         *map(display.concept_text, concepts),
-        *(text(element.get("title")) for element in (resource, *_attachments(resource))),
+        *(text(element.get("title")) for element in (resource, *attachments(resource))),
         *(text(coding.get("display")) for coding in parts(resource.get("class"))),
     )
     return next(filter(None, titles), "")
@@ -158,20 +158,18 @@ def _shortened(value: str, resource: Resource, ranking: Ranking) -> str:
     return shown if len(shown) <= FINDINGS_CHARS_MAX else f"{shown[: FINDINGS_CHARS_MAX - 1]}…"
 
 
-def _attachments(document: Resource) -> list[dict[str, Any]]:
+def attachments(document: Resource) -> list[dict[str, Any]]:
+    """Return the attachments of a DocumentReference."""
     return [file for content in parts(document.get("content")) for file in parts(content.get("attachment"))]
 
 
-def _files(attachments: list[dict[str, Any]]) -> list[object]:
-    return [
-        attachment.get("data") or attachment.get("hash") or attachment.get("url")
-        for attachment in attachments
-    ]
+def _files(files: list[dict[str, Any]]) -> list[object]:
+    return [file.get("data") or file.get("hash") or file.get("url") for file in files]
 
 
 def _is_letter(document: Resource) -> bool:
     """Return False for the copy of an HL7 v2 message, a health card, and a picture that has no coded type."""
-    media_types = {text(file.get("contentType")) for file in _attachments(document)}
+    media_types = {text(file.get("contentType")) for file in attachments(document)}
     is_picture = all(media_type.startswith("image/") for media_type in media_types)
     is_message = original_bytes(document).lstrip(b"\xef\xbb\xbf\x0b\r\n ").startswith(_HL7_HEADERS)
     return not (is_message or _HEALTH_CARD in media_types or (is_picture and not codes(document.get("type"))))

@@ -32,7 +32,7 @@ from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
-from consilium.gateway.inbox import link_search
+from consilium.gateway.inbox import corrected_files, link_search
 from consilium.gateway.inbox.delivery import WRITER, answers, named_orders
 from consilium.gateway.inbox.reading import Audience, NewRecord, Reading
 from consilium.gateway.inbox.roster import Roster
@@ -349,10 +349,28 @@ class NoticeReader:
                 await self._log(requester, situation, entries)
                 if await self._store_links(situation.patient, entries):
                     return await self.read(situation, audience)  # The other account may block this reader.
-                return replace(reading, entries=entries, reader=requester.session.identity)
+                reading = replace(reading, entries=entries, reader=requester.session.identity)
+                return await self._with_corrected_files(requester, situation, reading, own_items)
         if missing_key is not None:
             raise missing_key
         return reading
+
+    async def _with_corrected_files(
+        self, requester: FhirRequester, situation: Situation, reading: Reading, items: Sequence[Item]
+    ) -> Reading:
+        if not (files := corrected_files.files_in(reading)):
+            return reading
+        record_ids = {
+            record_id
+            for record_id in corrected_files.records_to_search(reading, files, items)
+            if situation.lines[record_id].bundle not in situation.postponed_bundles
+        }
+        entries = await self._read_some(
+            requester, situation, await self._readable(requester, situation, record_ids)
+        )
+        await self._log(requester, situation, entries)
+        known_ids = {part.record for item in items for part in item.parts}
+        return corrected_files.with_documents(reading, files, entries, known_ids)
 
     async def _read_some(
         self, requester: FhirRequester, situation: Situation, record_ids: set[bytes]

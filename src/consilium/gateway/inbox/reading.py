@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from consilium.client.operations.network.history import RecordLine
 from consilium.database.following import Follower
@@ -50,6 +53,7 @@ class Reading:
         orderers: The other institution that has ordered a result and may read it, by the result's id.
         orderer_wait_ms: How long such a result waits for that institution's receipt.
         missed_ids: The records that the audience could not read when they were new.
+        corrected_files: The ids of a document's files that were replaced, by the document's id.
     """
 
     patient: bytes
@@ -66,13 +70,18 @@ class Reading:
     orderer_wait_ms: int = 0
     ranking: notices.Ranking = rank
     missed_ids: Collection[bytes] = ()
+    corrected_files: Mapping[bytes, bytes] = field(default_factory=dict)
 
     def notices_of(self, record_id: bytes | None) -> dict[Kind, Part]:
         """Return the notices of a record, or none if it was not read."""
         if record_id not in self.entries or record_id is None:
             return {}
         is_sensitive = self.lines[record_id].compartment not in self.general
-        return notices.notices_of(self.entries[record_id], is_sensitive=is_sensitive, ranking=self.ranking)
+        by_kind = notices.notices_of(self.entries[record_id], is_sensitive=is_sensitive, ranking=self.ranking)
+        if (file_ids := self.corrected_files.get(record_id)) is None:
+            return by_kind
+        digest = hashlib.sha256(record_id + file_ids).digest()[: notices.DIGEST_BYTES]
+        return {kind: replace(part, digest=digest, change="corrected") for kind, part in by_kind.items()}
 
     def answering(self, entry: Entry) -> list[Entry]:
         """Return a record and the reports that list it, any of which may name its order."""
