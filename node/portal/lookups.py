@@ -6,8 +6,10 @@ For example, a receptionist lists Ada's consents. Ada then finds that lookup in 
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Callable, Iterable
-from typing import Final
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
 
 from consilium.client.linking.person import AccountGraph
 from consilium.client.rpc.disclosure_log import StaffRead
@@ -19,6 +21,11 @@ from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import Bulkhead
 
+if TYPE_CHECKING:
+    from consilium.gateway.audit.spool import Spool
+
+SPOOL_PREFIX: Final = "lookup"
+"""Marks the files in the audit spool that the node can store itself. A gateway in its folder stores them too."""
 PERSON_PERIOD_MS: Final = 5 * 60_000
 """A person's lookups of one patient within this period share an entry. Software gets one entry a day."""
 REMEMBERED_MAX: Final = 10_000
@@ -89,6 +96,8 @@ class PatientTables:
         self._open_database = open_database
         self._state = state
         self._failure: Refused | None = None
+        self._spool: Spool | None = None
+        self._spooled: set[tuple[bytes, StaffRead]] = set()
         self._retry_s = 0.0
 
     def graph_of(self, account: bytes) -> AccountGraph:
@@ -109,9 +118,34 @@ class PatientTables:
             raise
 
     def save_reads(self, reads: list[tuple[bytes, StaffRead]]) -> None:
-        """Add entries to patients' logs of staff's reads."""
+        """Add entries to patients' logs of staff's reads. If that fails, the audit spool keeps a copy for a restart."""
         from consilium.database import staff_reads
+        from consilium.gateway.audit.spool import Parcel, Spool
 
         database = self._open_database()
-        database.prepare(staff_reads.SCHEMA)
-        staff_reads.add(database, reads)
+        spool = self._spool = self._spool or Spool(database)
+        paths = (
+            [path for path in spool.waiting_files() if f"-{SPOOL_PREFIX}" in path.name] if spool.count else []
+        )
+        try:
+            database.prepare(staff_reads.SCHEMA)
+            staff_reads.add(database, reads)
+        except Refused:
+            new_reads = [entry for entry in reads if entry not in self._spooled]
+            with suppress(OSError):  # The entries still wait in memory.
+                spool.add(
+                    [
+                        Parcel(SPOOL_PREFIX + secrets.token_hex(8), patient, reads=[read])
+                        for patient, read in new_reads
+                    ]
+                )
+                self._spooled.update(new_reads)
+            raise
+        self._spooled.clear()
+        spooled_reads = [
+            (parcel.patient, read) for parcel in spool.read(paths) for read in parcel.reads if parcel.patient
+        ]
+        if spooled_reads:
+            staff_reads.add(database, spooled_reads)
+        for path in paths:
+            path.unlink(missing_ok=True)

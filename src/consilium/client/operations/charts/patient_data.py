@@ -83,8 +83,8 @@ class Collected(Generic[_T]):
 async def log_disclosure(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> bool:
     """Log a disclosure of patients' data at the node of the session's institution, before the data leaves.
 
-    This is idempotent. It does nothing if the institution has no log, because it runs no validator and the session
-    does not use its own node, or because that node is of an earlier release.
+    This is idempotent. It does nothing if the institution has no log, because it runs neither a node nor a
+    gateway that can be reached, or because that node is of an earlier release.
 
     Args:
         disclosure: The recipient, the purpose, and the object that contains the data.
@@ -97,9 +97,7 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
         Refused: `rpc.*` or `database.*` if the log is unavailable, `readings.*`, `consent.unknown_purpose`.
     """
     validators = await institutions.discover(session.rpc)
-    node = validators.get(session.identity)
-    if node is None and (await session.rpc.status()).get("role") in ("observer", "remote"):
-        node = await institutions.node_of(session.rpc, session.identity)
+    node = validators.get(session.identity) or await institutions.node_of(session.rpc, session.identity)
     if node is None:
         return False
     signing_key, distinct_patients = session.wallet.signing, sorted(set(patients))
