@@ -38,8 +38,12 @@ const proof = (r) => {
 function statement(r) {
   const count = r.length(6, 4);
   const kind = r.str(11);
-  need(count === { transaction: 6, verdict: 4, state: 4 }[kind], "no such statement");
+  need(count === { transaction: 6, verdict: 4, state: 4, entry: 6 }[kind], "no such statement");
   if (kind === "state") return { kind, key: r.bin(128, 1), value: r.optional(() => r.bin(65536)), proof: proof(r) };
+  if (kind === "entry") {
+    const [key, value] = [r.bin(128, 1), r.optional(() => r.bin(65536))];
+    return { kind: "state", key, value, signed: { set: r.array(validator, 60, 1), sealers: r.uint(), signatures: r.bin(60 * 64) } };
+  }
   const transaction = r.bin(131072);
   if (kind === "verdict") return { kind, transaction, leaf: r.bin(8 * 1024 * 1024), inBlock: path(r) };
   return { kind, transaction, author: digest(r), sequence: r.uint(), inBatch: path(r), inBlock: path(r) };
@@ -143,6 +147,7 @@ export async function verifyReceipt(bytes, genesisFile, trustedHeader, sealed = 
   if (receipt.start) headers.push(receipt.start.header);
   for (const at of headers) need(at.version === 1n && same(at.chainId, genesis.chainId), "another chain's header"); // 2
   const trusted = await trustedOf(receipt, top, headers, trustedHeader ?? null); // 3
+  if (trusted && trusted.height >= receipt.header.height) requireMerkleProof(receipt);
   const topHash = sealed && toHex(await headerHash(top));
   let sealedBy = null;
   if (receipt.sealing && !sealed?.has(topHash)) {
@@ -163,6 +168,11 @@ export async function verifyReceipt(bytes, genesisFile, trustedHeader, sealed = 
 export async function readReceipt(bytes) {
   const receipt = whole(bytes, 16 * 1024 * 1024, receiptShape);
   return { receipt, isIntact: same(receipt.checksum, await tagged("consilium/receipt/1", bytes.subarray(0, -34))) };
+}
+
+// A thief of old validators' keys could sign an entry for a genuine header, so trust in that header proves nothing.
+export function requireMerkleProof(receipt) {
+  need(!receipt.statement.signed, "it rests on validators' signatures, and not on a header that you trust");
 }
 
 async function trustedOf(receipt, top, headers, hash) {
@@ -197,15 +207,24 @@ async function setOfTop(receipt, top, founders) {
   return set;
 }
 
-async function checkSealed(at, { view, sealers, signatures }, set) {
+async function checkSealed(at, seals, set) {
+  need(same(at.validatorsHash, await setHash(set)), "a header names another set");
+  const hash = await headerHash(at);
+  return checkQuorum(await tagged("consilium/seal/1", at.chainId, bigEndian(at.height, 8), bigEndian(seals.view, 8), hash), seals, set);
+}
+
+async function checkSignedEntry(at, { key, value, signed }) {
+  need(same(at.nextValidatorsHash, await setHash(inOrder(signed.set))), "a header names another set");
+  const hashes = [await tagged("consilium/state-key/1", key), value ? await tagged("consilium/state-value/1", value) : []];
+  await checkQuorum(await tagged("consilium/state-entry/1", await headerHash(at), ...hashes), signed, signed.set);
+}
+
+async function checkQuorum(message, { sealers, signatures }, set) {
   const faulty = Math.floor((set.length - 1) / 3);
   const quorum = Math.ceil((set.length + faulty + 1) / 2);
   const places = Array.from({ length: 63 }, (_, i) => i).filter((i) => (sealers >> BigInt(i)) & 1n);
-  need(same(at.validatorsHash, await setHash(set)), "a header names another set");
   need(places.length === quorum && places.every((place) => place < set.length), "not exactly a quorum of seals");
   need(signatures.length === 64 * quorum, "not one signature for each sealer");
-  const hash = await headerHash(at);
-  const message = await tagged("consilium/seal/1", at.chainId, bigEndian(at.height, 8), bigEndian(view, 8), hash);
   for (const [number, place] of places.entries()) {
     const signature = signatures.subarray(64 * number, 64 * number + 64);
     need(await isGood(set[place].key, message, signature), `the seal of validator ${place} is not good`);
@@ -236,7 +255,7 @@ export async function checkStatement(it, at, chainId) { // 7
   }
   need(height >= 1, "the genesis header certifies no execution");
   if (kind === "state") {
-    await checkState(at.stateRoot, it);
+    await (it.signed ? checkSignedEntry(at, it) : checkState(at.stateRoot, it));
     return { kind, height: height - 1, key: toHex(it.key), value: it.value && toHex(it.value) };
   }
   const { id, sender, operations } = await checkTransaction(it.transaction, chainId);

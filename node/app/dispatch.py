@@ -35,6 +35,7 @@ from consilium.node.membership.recovery_peers import (
     LIMITS as OPERATOR_LIMITS,
 )
 from consilium.node.peers.messages import LIMITS as KERNEL_LIMITS, Kind, Tip
+from consilium.node.portal.signed_entries import KINDS as ENTRY_KINDS, LIMITS as ENTRY_LIMITS
 from consilium.node.recovery.coordinator import CAPABILITY as RECOVERS
 from consilium.node.rpc.status import PRUNES
 from consilium.node.services.event_history import (
@@ -63,6 +64,7 @@ LIMITS: Final[dict[int, int]] = (
     | MOVE_LIMITS
     | LINK_LIMITS
     | EVENT_LIMITS
+    | ENTRY_LIMITS
 )
 """The size limit in bytes of every message kind. The mesh rejects unlisted kinds."""
 RECONNECT_MAX_S: Final = 1.0
@@ -129,6 +131,9 @@ async def dispatch(
     elif message_kind in CALL_KINDS:
         with failing_parts.isolate("calls from peers", MEANT_FOR_PEERS):
             services.calls.handle(peer, message_kind, body)
+    elif message_kind in ENTRY_KINDS:
+        with failing_parts.isolate("signed entries", MEANT_FOR_PEERS):
+            services.signed_entries.requests.handle(peer, message_kind, body)
     elif message_kind in ADDRESS_KINDS:
         with failing_parts.isolate("addresses from peers", MEANT_FOR_PEERS):
             services.addresses.handle(peer, message_kind, body)

@@ -75,6 +75,8 @@ def build_listeners(
     if services.institution.database is not None:
         tables = PatientTables(services.institution.database, host.state)
         host = host._replace(graph_of=tables.graph_of, lookups=LookupLog(tables.save_reads))
+    if config.rpc.require_token:
+        host = host._replace(without_neighbours=services.signed_entries.without_neighbours)
     portal_rpc_methods = portal_methods(resources.clock, host)
     portal_rpc_methods |= member_methods(
         resources.clock, lambda: store.certified_state, services.calls.mailbox

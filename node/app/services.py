@@ -34,6 +34,7 @@ from consilium.node.membership.licences import LicenceWatch
 from consilium.node.membership.moves import MoveExchange
 from consilium.node.membership.ports import MembershipPorts
 from consilium.node.metrics.registry import Metrics
+from consilium.node.portal.signed_entries import SignedEntries
 from consilium.node.services.event_history import EventHistory
 from consilium.node.services.proxy.forwarding import InstitutionCalls
 from consilium.node.services.restrictions.service import PendingRestrictions
@@ -168,6 +169,9 @@ class Services:
         self.expiry = ExpiryWatch(current_config, store, validators, institution_id)
         self.licences = LicenceWatch(store, validators, members.all_names)
         self.checkpoints = Publisher(config, store, resources.clock)
+        self.signed_entries = SignedEntries(
+            resources.key, store, kernel.peers, lambda: kernel.waiters.next_block
+        )
         self.calls = InstitutionCalls(
             node_public_key,
             institution_id,
@@ -210,6 +214,7 @@ class Services:
             self.backups.status_job(),
             self._members.names_job(),
             Service("call forwarding", self.calls.run),
+            Service("signed entries", self.signed_entries.requests.run),
         ]
 
     def _reapply_erasures(self) -> None:

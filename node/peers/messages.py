@@ -45,7 +45,7 @@ class Kind(IntEnum):
     """The first byte of every message between nodes.
 
     All numbers are assigned here, so that none is used twice. Custody and the services declare the bodies and size
-    limits of kinds 13 to 15, 18, 20 to 29 and 38 to 41 in their own modules.
+    limits of kinds 13 to 15, 18, 20 to 29, and from 38 in their own modules.
     """
 
     CONSENSUS = 1
@@ -89,6 +89,8 @@ class Kind(IntEnum):
     REPAIR_ASK = 40
     REPAIR_ANSWER = 41
     UNREACHABLE = 50
+    ENTRIES_REQUEST = 51
+    ENTRY_SIGNATURES = 52
 
 
 class Send(Protocol):

@@ -17,6 +17,7 @@ import msgspec
 from consilium.appkit.policy.operations import OperationClass
 from consilium.client.rpc import enrolment_tags, patient_requests
 from consilium.client.rpc.results import committed_of
+from consilium.client.rpc.values import ReceiptValue
 from consilium.config.sections.node import RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import Metrics
@@ -28,8 +29,10 @@ from consilium.node.rpc.dispatch import Context, Method
 from consilium.node.rpc.institutions import ASK_FROM_PORTAL
 from consilium.node.rpc.method_classes import METHOD_CLASSES
 from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.params import StateReceiptParams, WaitParams
 from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import Route
+from consilium.runtime.cache import ExpiringCache
 from consilium.runtime.clock import NodeClock
 
 PUBLIC: Final = (
@@ -74,6 +77,9 @@ COUNTING_SECTIONS: Final = (
 )
 """The sections of a node's status whose numbers count records or reads, and so show when care happens."""
 PUBLIC_NUMBERS: Final = ("factor", "lowest_height")
+FIRST_WAIT_S: Final = 10.0
+"""For this long after a submission, the first wait counts as the sender's. Released clients send no token with it."""
+UNAWAITED_MAX: Final = 10_000
 
 Token = Annotated[str, msgspec.Meta(max_length=256, pattern=access.TOKEN_PATTERN)]
 GUARDED: Final[Mapping[str, Rule]] = {
@@ -87,9 +93,19 @@ GUARDED: Final[Mapping[str, Rule]] = {
 
 def portal_methods(clock: NodeClock, host: Host) -> dict[str, Method]:
     """Return the listener's method table. A method that is not named above is not offered."""
+    unawaited_ids: ExpiringCache[bytes, bool] = ExpiringCache(UNAWAITED_MAX, FIRST_WAIT_S)
+
+    async def submit(context: Context, params: Any) -> Any:
+        result = await METHODS["transaction.submit"].handler(context, params)
+        for submission in result.results:
+            if submission.id is not None:
+                unawaited_ids[bytes(submission.id)] = True
+        return result
+
     return {
         **{name: METHODS[name] for name in (*PUBLIC, *SELF_AUTHENTICATED)},
-        **{name: _guarded(METHODS[name], rule, clock, host) for name, rule in GUARDED.items()},
+        **{name: _guarded(METHODS[name], rule, clock, host, unawaited_ids) for name, rule in GUARDED.items()},
+        "transaction.submit": replace(METHODS["transaction.submit"], handler=submit),
         ASK_FROM_PORTAL.name: ASK_FROM_PORTAL,
         "node.status": replace(METHODS["node.status"], handler=_public_status),
     }
@@ -132,7 +148,9 @@ async def _public_status(context: Context, params: Any) -> Any:
     return status
 
 
-def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method:
+def _guarded(
+    method: Method, rule: Rule, clock: NodeClock, host: Host, unawaited_ids: ExpiringCache[bytes, bool]
+) -> Method:
     index_of = lru_cache(CHARTS_MAX)(ChartIndex)
 
     async def handler(context: Context, params: Any) -> Any:
@@ -143,10 +161,13 @@ def _guarded(method: Method, rule: Rule, clock: NodeClock, host: Host) -> Method
             event_filter = await viewer.event_filter(params, is_stream=method.websocket)
             return await method.handler(replace(context, event_filter=event_filter), params)
         await viewer.authorise(rule, params)
+        is_sender = isinstance(params, WaitParams) and unawaited_ids.pop(bytes(params.id), False)
         result = await method.handler(context, params)
+        if isinstance(params, StateReceiptParams):
+            return ReceiptValue(await viewer.private_receipt(params, result.receipt))
         if hasattr(params, "transaction"):
             await viewer.require_transaction(await api.transaction(bytes(params.transaction)))
-        elif any(getattr(result, "results", ())):  # An outcome without results names no record.
+        elif not is_sender and any(getattr(result, "results", ())):  # Without results, it names no record.
             await viewer.require_transaction(committed_of(result))
         return result
 

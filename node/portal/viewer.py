@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -20,16 +20,16 @@ from consilium.contracts.people import credentials as ledger_credentials, licenc
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
-from consilium.ledger.receipt_format import StateStatement, decode_receipt
+from consilium.ledger.receipt_format import TransactionStatement, VerdictStatement, decode_receipt
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import Transaction
-from consilium.node.portal import access, representatives
+from consilium.node.portal import access, proofs, representatives
 from consilium.node.portal.chart_index import ChartIndex
 from consilium.node.portal.lookups import LookupLog
 from consilium.node.portal.other_members import VisibleEvents, Visitor, patients_among
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import EventFilter
-from consilium.node.rpc.params import EventsParams
+from consilium.node.rpc.params import EventsParams, StateReceiptParams
 from consilium.runtime.clock import NodeClock
 
 UNAUTHORISED: Final = "portal.unauthorised"
@@ -45,6 +45,8 @@ class Host(NamedTuple):
     graph_of: Callable[[bytes], AccountGraph] | None = None
     """Reads the merges and links around an account from the institution's database. It blocks."""
     lookups: LookupLog | None = None
+    without_neighbours: Callable[[bytes], Awaitable[bytes]] | None = None
+    """Replaces the Merkle proof of a state receipt with signatures. It is None unless `rpc.require_token` is set."""
 
 
 class Permission(NamedTuple):
@@ -166,6 +168,23 @@ class Viewer:
         if hidden_cursors:
             raise Refused(UNAUTHORISED, "the transaction also concerns records that the caller may not see")
 
+    async def private_receipt(self, params: StateReceiptParams, receipt: bytes) -> bytes:
+        """Return a state receipt that discloses no other entry. Raises Refused `rpc.*`, `portal.unauthorised`."""
+        state, key = CertifiedState(self._api), bytes(params.key)
+        credentials = access.Credentials(self._key, self._clock(), self._host.institution)
+        needs_signatures = partial(proofs.needs_signatures, key, params.since, credentials.time_ms)
+        if self._host.without_neighbours is None or not await state.judge(needs_signatures):
+            return receipt
+        try:
+            return await self._host.without_neighbours(receipt)
+        except Refused as refusal:
+            is_cut_off = refusal.code == "rpc.no_quorum"
+            if await state.judge(partial(proofs.may_fall_back, credentials, key, is_cut_off)):
+                return receipt
+            if self._key is None:  # Clients send their token only after this error.
+                raise Refused(UNAUTHORISED, f"{refusal.detail}, so the query needs a portal token") from None
+            raise
+
     async def _is_sender(self, transaction_id: bytes) -> bool:
         if self._key is None:
             return False
@@ -231,7 +250,7 @@ class Viewer:
 def transaction_in(receipt: bytes) -> Transaction | None:
     """Return the transaction that a receipt contains, or None for a receipt of state."""
     statement = decode_receipt(receipt).statement
-    if isinstance(statement, StateStatement):
+    if not isinstance(statement, TransactionStatement | VerdictStatement):
         return None
     return codec.decode(statement.transaction, Transaction, len(receipt))
 

@@ -8,7 +8,7 @@ import msgspec
 
 from consilium.appkit import plugins
 from consilium.contracts.registry import SHARED
-from consilium.ledger.receipt_format import StateStatement, decode_receipt
+from consilium.ledger.receipt_format import SignedStateStatement, decode_receipt
 
 QUERIES = ("state.get", "receipt.get", "events.list", "events.subscribe", "institutions.ask")
 """These get every state key and every subject that the insurer can form from the ids that it knows."""
@@ -134,8 +134,9 @@ def without_positions(value):
         return value
     if value.keys() == {"receipt"}:
         statement = decode_receipt(base64.b64decode(value["receipt"])).statement
-        if isinstance(statement, StateStatement):
+        if isinstance(statement, SignedStateStatement):
             return {"value": statement.value and statement.value.hex()}
+        assert hasattr(statement, "transaction"), "a Merkle proof of state lists other entries"
         return {"statement": type(statement).__name__}
     if {"kind", "subjects", "data"} <= value.keys():
         value = value | {"data": unpacked(base64.b64decode(value["data"]))}

@@ -45,16 +45,14 @@ def test_the_insurer_cannot_tell_the_networks_apart():
     assert {
         question: (answer, with_visits[question])
         for question, answer in without_visits.items()
-        if answer != with_visits[question] and question != "aimed proof"
+        if answer != with_visits[question]
     } == {}
     assert [question for question, answer in with_visits.items() if answer == "rpc.invalid_params"] == []
 
 
 @runs_networks
-def test_an_aimed_state_proof_is_the_channel_that_the_known_issues_describe():
-    """The comparison ignores the hashes in proofs. Once these hide the visit too, delete that entry and this test."""
-    assert [results_of(mode)["aimed proof"] for mode in ("stay-home", "visit")] == [False, True]
-    assert "A state proof can reveal who treats whom" in (PROJECT / "docs/known-issues.md").read_text("utf-8")
+def test_an_aimed_state_proof_does_not_list_the_treatment():
+    assert results_of("visit")["aimed proof"] is False
 
 
 @runs_networks

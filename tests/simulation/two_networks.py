@@ -32,7 +32,6 @@ from consilium.contracts.kernel.keys import RECORD, TREATING
 from consilium.contracts.records.records import PATIENTS
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from consilium.ledger.receipt_format import decode_receipt
 from consilium.ledger.trie_proof import key_hash
 from consilium.node.rpc.server import RpcServer
 from consilium.runtime.clock import wall_ms
@@ -279,7 +278,10 @@ async def is_in_aimed_proof(town, hidden_key):
     public_keys = (RECORD + number.to_bytes(16, "big") for number in itertools.count())
     nearby_key = next(key for key in public_keys if key_hash(key)[:2] == target[:2])
     receipt = await town.at_listener(town.insurer).rpc.state_receipt(nearby_key)
-    return target in decode_receipt(receipt).statement.proof.bucket
+    assert verify_receipt(receipt, town.network.genesis).key == nearby_key
+    operators_receipt = await town.north.rpc.state_receipt(nearby_key)
+    assert (target in operators_receipt) == ((await town.north.rpc.state(hidden_key))[0] is not None)
+    return target in receipt
 
 
 async def compare(world, has_visits):

@@ -135,6 +135,17 @@ def check_statement(value: Any) -> None:
                 uint(bitmap, 65_535, 1)
                 blob(siblings, 512)
             blob(bucket, 24 * 64)
+        case "entry":
+            _, key, held, validators, signers, signatures = fields(parts, 6)
+            blob(key, 128, 1)
+            if held is not None:
+                blob(held, 65_536)
+            for signer in array(validators, 60, 1):
+                signer_key, institution = fields(signer, 2)
+                exactly(signer_key, 32)
+                exactly(institution, 16)
+            uint(signers)
+            blob(signatures, 60 * 64)
         case _:
             raise Wrong("no such statement")
 
@@ -322,6 +333,10 @@ def verify(raw: bytes, genesis_text: bytes, trusted: bytes | None = None) -> dic
     if extension is not None:
         need(top[2] > header[2], "a later header")
         need(top_of_path(header_hash(header), extension[1]) == top[12], "history")
+    if statement[0] == "entry" and trusted is not None:
+        need(
+            any(header_hash(h) == trusted and h[2] < header[2] for h in headers), "an earlier trusted header"
+        )
     return prove(statement, header, chain_id)
 
 
@@ -339,6 +354,19 @@ def prove(statement: list[Any], header: list[Any], chain_id: bytes) -> dict[str,
         _, key, held, proof = statement
         check_state(header[8], key, held, proof)
         return {"kind": kind, "height": height - 1, "key": key, "value": held}
+    if kind == "entry":
+        _, key, held, validators, signers, signatures = statement
+        need(set_hash(validators) == header[11], "the next validators")
+        indexes = [index for index in range(63) if signers >> index & 1]
+        quorum = -(-(len(validators) + (len(validators) - 1) // 3 + 1) // 2)
+        need(len(indexes) == quorum and indexes[-1] < len(validators), "a quorum")
+        need(len(signatures) == 64 * quorum, "one signature each")
+        value_hash = b"" if held is None else tagged("consilium/state-value/1", held)
+        key_hash = tagged("consilium/state-key/1", key)
+        digest = tagged("consilium/state-entry/1", header_hash(header) + key_hash + value_hash)
+        for position, index in enumerate(indexes):
+            need(good(validators[index][0], digest, signatures[64 * position :][:64]), "an entry's signature")
+        return {"kind": "state", "height": height - 1, "key": key, "value": held}
     _, transaction, leaf, in_block = statement
     identifier = transaction_id(transaction, chain_id)
     subject, code, failed, results = fields(read(leaf, 8 * 1024 * 1024), 4)

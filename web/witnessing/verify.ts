@@ -2,7 +2,7 @@
 // `client/witnessing/verification.py`, and fails with the same codes.
 
 import { Malformed, need, toHex } from "../msgpack.js";
-import { checkStatement, headerHash, readReceipt, verifyReceipt } from "../receipt.js";
+import { checkStatement, headerHash, readReceipt, requireMerkleProof, verifyReceipt } from "../receipt.js";
 import { includes, parseProof } from "./checkpoints.ts";
 import { type Policy, verifyCheckpoint } from "./policy.ts";
 
@@ -54,6 +54,7 @@ export async function verifyWitnessed(bytes: Uint8Array, proofText: string, poli
   if (!policy.logs.some((log) => isOfChain(log.name))) throw new VerificationError("receipt.wrong_chain", "the policy lists no log of the receipt's chain");
   if (!isOfChain(checkpoint.origin)) throw new VerificationError("receipt.wrong_chain", "the checkpoint and the receipt belong to different chains");
 
+  await blaming("data", () => requireMerkleProof(receipt));
   const cosigned = await blaming("header", () => verifyCheckpoint(policy, checkpoint));
   if (header.version !== 1n) throw wrong("header", `it has the unknown version ${header.version}`);
   if (header.height >= checkpoint.size) throw wrong("header", `the checkpoint is stale: it ends before height ${header.height}`);

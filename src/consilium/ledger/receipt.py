@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from consilium.ledger import codec
 from consilium.ledger.batch import batch_digest
 from consilium.ledger.block import BLOCK_VERSION, CommitCertificate, Header, Seal, check_certified
-from consilium.ledger.crypto import SIGNATURE_BYTES
+from consilium.ledger.crypto import SIGNATURE_BYTES, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import LEAF_BYTES_MAX, ReceiptLeaf
 from consilium.ledger.genesis import Genesis
@@ -29,11 +29,13 @@ from consilium.ledger.receipt_format import (
     Receipt,
     Sealing,
     SetChange,
+    SignedStateStatement,
     Statement,
     StateStatement,
     TransactionStatement,
     VerdictStatement,
     decode_receipt,
+    entry_digest,
 )
 from consilium.ledger.transaction import Transaction, verify_transaction
 from consilium.ledger.trie_proof import verify_state
@@ -96,6 +98,8 @@ def verify_receipt(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -
         if header.version != BLOCK_VERSION:
             raise Refused("receipt.invalid", f"a header has version {header.version}; known: {BLOCK_VERSION}")
     trusted_height = _check_trust(receipt, trusted)
+    if trusted_height is not None and trusted_height >= receipt.header.height:
+        require_merkle_proof(receipt)
     part = "header"
     try:
         if receipt.sealing is not None:
@@ -121,6 +125,19 @@ def check_statement(receipt: Receipt) -> Proved:
     Raises Refused `receipt.invalid`, `codec.*` or `transaction.*`.
     """
     return _check_statement(receipt.statement, receipt.header, receipt.header.chain_id)
+
+
+def require_merkle_proof(receipt: Receipt) -> None:
+    """Raise Refused `receipt.untrusted` if the fact does not follow from the header alone.
+
+    A thief of old validators' keys could sign an entry for a genuine header, so trust in that header proves nothing.
+    """
+    if isinstance(receipt.statement, SignedStateStatement):
+        raise Refused(
+            "receipt.untrusted",
+            "the entry rests on validators' signatures, so verify it with the genesis file alone, "
+            "or ask a node's operator for a receipt with a Merkle proof",
+        )
 
 
 def validators_of(receipt: Receipt, genesis: Genesis) -> ValidatorSet | None:
@@ -320,8 +337,24 @@ def _check_verdict(statement: VerdictStatement, header: Header, chain_id: bytes)
     )
 
 
-def _check_state(statement: StateStatement, header: Header, chain_id: bytes) -> Proved:
-    if not verify_state(header.state_root, statement.key, statement.value, statement.proof):
+def _check_entry_signatures(statement: SignedStateStatement, header: Header) -> None:
+    validators = _ordered_set(statement.validators)
+    if validators.hash != header.next_validators_hash:
+        raise Refused("receipt.invalid", "the header does not name the validators that signed the entry")
+    seals = certificate_of(header, Sealing(0, statement.signers, statement.signatures)).seals
+    digest = entry_digest(header, statement.key, statement.value)
+    if (
+        len(seals) != validators.quorum
+        or statement.signers >> validators.n
+        or not all(verify(validators.keys[seal.validator], digest, seal.signature) for seal in seals)
+    ):
+        raise Refused("receipt.invalid", "a quorum of validators has not signed the entry")
+
+
+def _check_state(statement: StateStatement | SignedStateStatement, header: Header, chain_id: bytes) -> Proved:
+    if isinstance(statement, SignedStateStatement):
+        _check_entry_signatures(statement, header)
+    elif not verify_state(header.state_root, statement.key, statement.value, statement.proof):
         raise Refused("receipt.invalid", "the state proof does not lead to the header's state root")
     return Proved(
         "state",

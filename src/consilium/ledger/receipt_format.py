@@ -12,12 +12,12 @@ import msgspec
 
 from consilium.ledger import codec
 from consilium.ledger.block import Header
-from consilium.ledger.crypto import DIGEST_BYTES, SIGNATURE_BYTES, Tag
+from consilium.ledger.crypto import DIGEST_BYTES, SIGNATURE_BYTES, Digest, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import LEAF_BYTES_MAX
 from consilium.ledger.state import STATE_KEY_BYTES_MAX, STATE_VALUE_BYTES_MAX
 from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
-from consilium.ledger.trie_proof import TrieProof
+from consilium.ledger.trie_proof import TrieProof, key_hash, value_hash
 from consilium.ledger.validators import VALIDATORS_MAX, Validator
 
 RECEIPT_VERSION: Final = 1
@@ -27,6 +27,7 @@ PATH_SIBLINGS_MAX: Final = 63
 NO_CHECKSUM: Final = bytes(DIGEST_BYTES)
 
 _CHECKSUM_TAG: Final = Tag("consilium/receipt/1")
+_ENTRY_TAG: Final = Tag("consilium/state-entry/1")
 
 RawTransaction = Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
 
@@ -75,7 +76,20 @@ class StateStatement(codec.Wire, frozen=True, tag="state"):
     proof: TrieProof
 
 
-Statement = TransactionStatement | VerdictStatement | StateStatement
+class SignedStateStatement(codec.Wire, frozen=True, tag="entry"):
+    """The fact of a StateStatement, signed by a quorum of the header's next validators. It reveals no other entry.
+
+    Bit i of `signers` is set if validator i signed `entry_digest`. `signatures` concatenates them in that order.
+    """
+
+    key: Annotated[bytes, msgspec.Meta(min_length=1, max_length=STATE_KEY_BYTES_MAX)]
+    value: Annotated[bytes, msgspec.Meta(max_length=STATE_VALUE_BYTES_MAX)] | None
+    validators: Annotated[list[Validator], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX)]
+    signers: codec.Uint
+    signatures: Annotated[bytes, msgspec.Meta(max_length=VALIDATORS_MAX * SIGNATURE_BYTES)]
+
+
+Statement = TransactionStatement | VerdictStatement | StateStatement | SignedStateStatement
 
 
 class Sealing(codec.Wire, frozen=True):
@@ -140,6 +154,11 @@ class Receipt(codec.Wire, frozen=True):
     def top(self) -> Header:
         """The newest header in the receipt."""
         return self.header if self.extension is None else self.extension.header
+
+
+def entry_digest(header: Header, key: bytes, value: bytes | None) -> Digest:
+    """Return what a validator signs to confirm an entry, or its absence, in the state to which a header commits."""
+    return _ENTRY_TAG.digest(header.hash, key_hash(key), b"" if value is None else value_hash(value))
 
 
 def encode_receipt(receipt: Receipt) -> bytes:

@@ -21,7 +21,7 @@ from consilium.ledger.receipt_format import (
 )
 from consilium.node.stores.receipts import sealing_of
 from tests.unit.ledger.receipts_attacks import attacks
-from tests.unit.ledger.receipts_world import KEY, Case, builder, cases, header_hash, quiet, restless
+from tests.unit.ledger.receipts_world import KEY, Case, builder, cases, header_hash, quiet, restless, signed
 from tests.unit.ledger.world import council, found, put, seals_of, validator
 
 
@@ -332,6 +332,29 @@ def _bytes_wrong() -> list[Forged]:
     return [Forged(name, good.genesis, None, changed, code) for name, changed, code in table]
 
 
+def _wrong_entries():
+    world = quiet()
+    build, receipt = builder(world), decode_receipt(case("entry present").receipt)
+    strangers = sorted(council(4, "stranger"), key=lambda stranger: stranger.key)
+    invalid_receipts = {
+        "an entry with too few signers": signed(world, build.state(KEY, 3), (0, 1)),
+        "an entry signed by strangers": signed(world, build.state(KEY, 3), validators=strangers),
+        "an entry with another value": encode_receipt(_statement(value=b"revoked")(receipt)),
+        "an entry that claims absence": encode_receipt(_statement(value=None)(receipt)),
+        "an entry with another key": encode_receipt(_statement(key=b"other")(receipt)),
+        "an old entry under a later header": encode_receipt(
+            replace(decode_receipt(build.state(KEY, None)), statement=receipt.statement)
+        ),
+    }
+    for name, raw in invalid_receipts.items():
+        yield Forged(name, world.genesis, None, raw, "receipt.invalid")
+    for since in (4, 6):
+        raw, trusted = signed(world, build.state(KEY, 3, since=since)), header_hash(world, since)
+        yield Forged(
+            f"an entry under the trusted header {since}", world.genesis, trusted, raw, "receipt.untrusted"
+        )
+
+
 def forged() -> list[Forged]:
     """All of them."""
     quiet_world, wild = quiet(), restless()
@@ -363,4 +386,5 @@ def forged() -> list[Forged]:
             forked_receipt(quiet_world),
             "receipt.untrusted",
         ),
+        *_wrong_entries(),
     ]

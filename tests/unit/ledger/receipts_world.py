@@ -5,10 +5,13 @@ from __future__ import annotations
 from functools import cache
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from consilium.ledger.genesis import Genesis
+from consilium.ledger.receipt_format import SignedStateStatement, decode_receipt, encode_receipt, entry_digest
 from consilium.ledger.transaction import Operation
 from consilium.node.stores.receipts import ReceiptBuilder
-from tests.unit.ledger.world import World, council, found, put, validator
+from tests.unit.ledger.world import SIGNERS, World, council, found, put, validator
 
 KEY = b"consent/1"
 ABSENT = b"consent/2"
@@ -80,6 +83,17 @@ def builder(world: World) -> ReceiptBuilder:
 
 def header_hash(world: World, height: int) -> bytes:
     return world.store.header(height).hash
+
+
+def signed(world, raw, indexes=(0, 1, 3), validators=None):
+    """Replace a state receipt's Merkle proof with these validators' signatures."""
+    receipt = decode_receipt(raw)
+    key, value = receipt.statement.key, receipt.statement.value
+    validators = list(validators or world.store.validators(receipt.header.next_validators_hash).validators)
+    digest = entry_digest(receipt.header, key, value)
+    signatures = b"".join(SIGNERS[validators[index].key].sign(digest) for index in indexes)
+    statement = SignedStateStatement(key, value, validators, sum(1 << index for index in indexes), signatures)
+    return encode_receipt(replace(receipt, statement=statement))
 
 
 @cache
@@ -167,4 +181,9 @@ def cases() -> list[Case]:
             {"transaction_id": results},
         ),
         Case("state of genesis", grand.genesis, None, grand_build.state(b"g", 0), {"value": b"h" * 300}),
+        calm_case("entry present", signed(calm, build.state(KEY, 3)), **state, value=b"granted", height=3),
+        calm_case("entry absent", signed(calm, build.state(ABSENT, 3)), kind="state", key=ABSENT, value=None),
+        wild_case(
+            "entry after a trusted start", signed(wild, wild_build.state(KEY, top - 1, since=1)), 1, **state
+        ),
     ]

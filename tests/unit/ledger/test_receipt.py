@@ -75,6 +75,7 @@ def test_the_cases_cover_every_statement_kind_and_optional_part() -> None:
         "TransactionStatement",
         "VerdictStatement",
         "StateStatement",
+        "SignedStateStatement",
     }
     for part in ("extension", "sealing", "start", "changes"):
         assert {bool(getattr(receipt, part)) for receipt in receipts} == {True, False}
@@ -101,8 +102,12 @@ def test_a_verdict_receipt_includes_the_result_and_the_transaction() -> None:
     assert proved.transaction.operations[0].name == "refuse"
 
 
-@pytest.mark.parametrize("case", [case for case in CASES if case.trusted is None], ids=lambda case: case.name)
-def test_any_header_in_a_receipt_can_be_the_trusted_header(case: Case) -> None:
+@pytest.mark.parametrize(
+    "case",
+    [case for case in CASES if case.trusted is None and not case.name.startswith("entry")],
+    ids=lambda case: case.name,
+)
+def test_any_header_in_a_merkle_receipt_can_be_the_trusted_header(case: Case) -> None:
     receipt = decode_receipt(case.receipt)
     on_the_way = [receipt.header, receipt.top, *(change.header for change in receipt.changes)]
     for header in on_the_way:

@@ -240,6 +240,7 @@ DEPENDENT_DECODERS: Final[Mapping[str, Callable[[dict[str, Any], Mapping[str, An
     "Operation": _decode_operation_body,
     "StateRow": _decode_state_value,
     "StateStatement": _decode_state_value,
+    "SignedStateStatement": _decode_state_value,
     "VerdictStatement": _decode_verdict_leaf,
 }
 """The decoders for types in which one field determines the type of another field's bytes."""

@@ -18,7 +18,13 @@ from consilium.ledger.block import BLOCK_VERSION, Header
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.merkle import leaf_hash, verify_inclusion
-from consilium.ledger.receipt import InvalidPart, Proved, check_statement, verify_receipt
+from consilium.ledger.receipt import (
+    InvalidPart,
+    Proved,
+    check_statement,
+    require_merkle_proof,
+    verify_receipt,
+)
 from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX, Receipt, decode_receipt
 
 _CODES: Final = {"data": "receipt.bad_data", "path": "receipt.bad_path", "header": "receipt.bad_header"}
@@ -59,6 +65,7 @@ def verify_witnessed(
     if not any(is_origin_of(log.name, receipt.header.chain_id) for log in policy.logs):
         raise Refused("receipt.wrong_chain", "the policy lists no log of the receipt's chain")
     _require_chain(receipt.header, parsed_proof)
+    require_merkle_proof(receipt)
     with _blaming("header"):
         cosigned = policy.verify(parsed_proof.checkpoint)
     check_inclusion(receipt.header, parsed_proof)

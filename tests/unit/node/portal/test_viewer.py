@@ -7,7 +7,7 @@ import pytest
 
 from consilium.appkit.policy.access import Access
 from consilium.client.linking.person import AccountGraph
-from consilium.client.rpc.results import Committed
+from consilium.client.rpc.results import Committed, Submission
 from consilium.contracts.access import access, accounting
 from consilium.contracts.kernel import keys
 from consilium.contracts.people import identity
@@ -214,3 +214,21 @@ async def test_a_practitioners_part_2_credential_is_not_listed_for_strangers(lis
     listener.world.ok(WEST, licence, programme)
     assert len(await listener.events(None, DORA, kinds=["credential.issued"])) == 1
     assert len(await listener.events(SOUTH, DORA, kinds=["credential.issued", "session.begun"])) == 2
+
+
+async def test_only_the_first_wait_after_a_submission_needs_no_token(listener, monkeypatch):
+    leaf = listener.world.ok(
+        NORTH, kit.anchoring("first", PETRA, bundle="first"), kit.anchoring("second", PAUL, bundle="second")
+    )
+    leaf = msgspec.structs.replace(leaf, results=[b"\x90"])
+    listener.api.wait.return_value = Committed(leaf.transaction, len(listener.rows), 0, 0, leaf, True)
+    listener.api.submit.return_value = [Submission(leaf.transaction, None, "")]
+    rows = [row for row in listener.rows if row.event.transaction == leaf.transaction]
+    monkeypatch.setattr("consilium.node.portal.viewer.transaction_events", AsyncMock(return_value=rows))
+
+    async def may_wait():
+        return await listener.allows(None, "transaction.wait", id=leaf.transaction.hex())
+
+    assert not await may_wait()
+    await listener.call(None, "transaction.submit", transactions=["AA=="])
+    assert [await may_wait(), await may_wait()] == [True, False]

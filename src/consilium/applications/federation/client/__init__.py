@@ -42,7 +42,6 @@ from consilium.ledger.api import (
     Refused,
     SigningKey,
     StateReader,
-    StateStatement,
     codec,
     decode_receipt,
     light_client,
@@ -221,8 +220,8 @@ def evidence_in(raw: bytes, chain_id: bytes) -> light_client.ChainProof:
     receipt = decode_receipt(raw)
     if receipt.header.chain_id != chain_id:
         return light_client.proof_of(receipt)
-    if not isinstance(receipt.statement, StateStatement):
-        for operation in open_transaction(receipt.statement.transaction, chain_id).value.operations:
+    if raw_transaction := getattr(receipt.statement, "transaction", None):
+        for operation in open_transaction(raw_transaction, chain_id).value.operations:
             if (body_type := _OPERATIONS_WITH_HEADER.get(operation.name)) is not None:
                 body = cast(_Submission, codec.decode(operation.body, body_type, len(operation.body)))
                 proof = codec.decode(body.proof, light_client.ChainProof, contract.PROOF_BYTES_MAX)

@@ -32,7 +32,9 @@ class _ProofRecorder:
             raise links.STALE_HEADER("the node is behind the trusted header")
         self.proof = self.proof or light_client.proof_of(receipt)
         if not isinstance(statement, StateStatement) or statement.key != key:
-            raise links.FORGED_PROOF("the node proved something other than the requested entry")
+            raise links.FORGED_PROOF(
+                "the node gave no Merkle proof of the requested entry, which may need its token"
+            )
         self.proof.entries.append(statement)
         return statement.value, receipt.header.height - 1
 
