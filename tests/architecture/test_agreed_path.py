@@ -56,5 +56,5 @@ def test_only_the_signature_module_trusts_the_verifier_process() -> None:
 def test_a_contracts_own_imports_belong_to_the_deterministic_core() -> None:
     """Else two nodes could differ in it, and call their rules the same."""
     own = contract_digests.agreed_files("supply")
-    assert [path.name for path in own] == ["__init__.py", "packs.py", "version_2.py"]
+    assert [path.name for path in own] == ["__init__.py", "packs.py", "version_2.py", "version_3.py"]
     assert set(own) <= set(rules.agreed_files())

@@ -6,8 +6,9 @@ institution has a list of its own, and the month's index names the institutions 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -63,11 +64,16 @@ def _lift(body: Lift, context: OperationContext) -> None:
             OWN_RECALLS.put(context.state, Recalls(other_lots), list_key)
 
 
+_HANDLERS: Final[dict[str, Callable[[Any, OperationContext], None]]] = {
+    "supply.lift": _lift,
+    "supply.recall": _recall,
+}
+
 CONTRACT: Final = replace(
     version_2.CONTRACT,
     version=3,
     operations=tuple(
-        replace(operation, handler={Recall: _recall, Lift: _lift}.get(operation.body, operation.handler))
+        replace(operation, handler=_HANDLERS.get(operation.name, operation.handler))
         for operation in version_2.CONTRACT.operations
     ),
     slots=(*version_2.CONTRACT.slots, RECALLERS, OWN_RECALLS),

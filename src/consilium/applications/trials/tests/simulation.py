@@ -8,6 +8,7 @@ from consilium.applications.trials.contract.trial import Design, Drawing
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.database.values import FOLDER, SUFFIX
 from consilium.applications.trials.model import participant_key
+from consilium.client import contract_version
 from consilium.testkit.simulation.actions import research
 from consilium.testkit.simulation.actions.people import DAY_MS
 from consilium.testkit.simulation.attempts import Attempt, Procedure, is_before
@@ -35,6 +36,8 @@ class Participant:
     assigned: Fact = field(default_factory=Fact)
     left: Fact = field(default_factory=Fact)
     arm: int | None = None
+    may_have_new_code: bool = False
+    """A fault interrupted the veto of a new code, so the model knows neither her key nor her consent."""
 
 
 class Trial:
@@ -152,7 +155,9 @@ class _ParticipantStep(Attempt, frozen=True):
         return [cls(actor, patient) for actor in cls.actors for patient in trial_in(world).participants]
 
     def participant(self, world):
-        return require(trial_in(world).participants.get(self.patient))
+        participant = require(trial_in(world).participants.get(self.patient))
+        require(not participant.may_have_new_code)
+        return participant
 
     def is_in_open_trial(self, world):
         participant = self.participant(world)
@@ -192,6 +197,36 @@ class Reconsent(_ParticipantStep, frozen=True):
 
     async def perform(self, world, session):
         await sign_current_form(world, session, self.participant(world).key)
+
+
+class VetoNewCode(_ParticipantStep, frozen=True):
+    """{actor} tries to consent for {patient} with a new code, which she vetoes."""
+
+    weight = 0.2
+
+    def is_allowed(self, world):
+        require(self.is_in_open_trial(world))
+        return self.is_in_open_trial(world)
+
+    async def perform(self, world, session):
+        trial, participant, new_key = trial_in(world), self.participant(world), participant_key.new()
+        if await contract_version(session, "trials") < 2:
+            return
+        form, until_ms = 2 if trial.reconsent_ms else 1, session.clock_ms + DAY_MS
+        signed_consent = new_key.consent(
+            session.chain_id,
+            trial.id,
+            session.identity,
+            form,
+            until_ms=until_ms,
+            participant=participant.key.participant,
+        )
+        participant.may_have_new_code = True
+        await sdk.trials.consent(session, signed_consent)
+        await sdk.trials.veto(
+            session, participant.key.veto(session.chain_id, new_key.signing.public, until_ms=until_ms)
+        )
+        participant.may_have_new_code = False
 
 
 class Randomise(_ParticipantStep, frozen=True):
