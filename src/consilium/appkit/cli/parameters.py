@@ -59,7 +59,9 @@ def duration_option(
             )
         return int(count) if is_whole else count
 
-    return option(f"{flag} DURATION", f"{help} A plain number means {unit}.", parser=parse, **settings)
+    return typer.Option(
+        flag, metavar="DURATION", help=f"{help} A plain number means {unit}.", parser=parse, **settings
+    )
 
 
 def argument(metavar: str, help: str, **settings: Any) -> Any:
