@@ -19,6 +19,8 @@ from consilium.client.rpc import RpcClient
 from consilium.client.rpc.values import Cursor
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.kernel import keys
 from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_BYTES_MAX, Block
@@ -30,6 +32,7 @@ from consilium.node.stores.disk import (
     SYNCING_FOLDER,
     request_staging,
 )
+from consilium.runtime.retry import Retry
 from consilium.storage import schema
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.pruning import lowest_writes, prune_writes
@@ -96,8 +99,9 @@ async def test_an_observer_that_joins_by_snapshot_gives_the_same_answers_as_its_
         assert await code(newcomer.verdict_receipt(bytes(32))) == "chain.before_snapshot"
 
 
-async def test_a_node_that_joined_by_snapshot_rejects_queries_about_earlier_history(tmp_path: Path) -> None:
-    """Whose records went to whom before its snapshot, it has never heard: it names that, and where to ask."""
+async def test_an_observer_without_a_wallet_rejects_queries_about_earlier_history_until_it_fetches_it(
+    tmp_path: Path,
+) -> None:
     async with LocalCluster(4, settings=SETTINGS, observers=1, observer_settings=SETTINGS) as cluster:
         ada = Wallet.create("patient")
         home = cluster.session(0)
@@ -108,6 +112,8 @@ async def test_a_node_that_joined_by_snapshot_rejects_queries_about_earlier_hist
         before = await disclosures.consult(owner, ada.identity)
         assert len(before.lines) == 1
         await held(cluster, await cluster.height(0))
+        config_path = cluster.observers[0].path / CONFIG_FILE
+        change_config(config_path, {"custodian.wallet_file": "", "custodian.passphrase_file": ""}, {})
         request_staging(cluster.observers[0].config())
         index = await cluster.join_observer(WAIT_S)
         newcomer = cluster.clients[index]
@@ -170,6 +176,18 @@ async def test_a_node_that_joined_by_snapshot_rejects_queries_about_earlier_hist
         assert shown.exit_code == 1
         assert "chain.before_snapshot" in shown.output
         assert "followed the chain from genesis" in " ".join(shown.output.split())
+
+        change_config(config_path, {"sync.fetch_events": "true"}, {})
+        await cluster.restart(index)
+
+        async def has_all_events() -> bool:
+            return (await newcomer.status())["sync"]["events_base_height"] == 0
+
+        assert await Retry(first_s=POLL_S, within_s=WAIT_S).poll(has_all_events)
+        await cluster.wait_level()
+        assert await newcomer.events(subject=ada.identity) == await cluster.clients[0].events(
+            subject=ada.identity
+        )
 
 
 async def test_an_observer_automatically_uses_a_snapshot_if_its_peers_have_pruned() -> None:
