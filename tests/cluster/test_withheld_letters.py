@@ -623,7 +623,7 @@ async def test_a_sender_that_is_no_custodian_warns_that_the_patient_may_have_wit
 
 async def test_a_doctor_who_only_follows_the_patient_learns_of_a_replaced_file(reserved_port):
     port = reserved_port()
-    async with LocalCluster(2) as cluster:
+    async with LocalCluster(2, settings={"intake": {"screen_letters": True}}) as cluster:
         ada = await claimed_session(cluster, port)
         subject = {"reference": f"Patient/{ada.identity.hex()}"}
         async with two_gateways(cluster, port, ada.identity) as sides:
@@ -640,16 +640,27 @@ async def test_a_doctor_who_only_follows_the_patient_learns_of_a_replaced_file(r
                     "resource": resource,
                     "request": {"method": "POST", "url": resource["resourceType"]},
                 }
-                for url, resource in ((uuid4().urn, letter), (file_url, file | encoded("Ramipril 5 mg")))
+                for url, resource in ((uuid4().urn, letter), (file_url, file | encoded(SHORTENED_TEXT)))
             ]
             bundle = {"resourceType": "Bundle", "type": "transaction", "entry": entries}
             reply = await sides.sender.post("/fhir", bundle)
             file_id = reply.json["entry"][1]["response"]["location"].split("Binary/")[1].split("/")[0]
+            assert await LOCAL_POLL.poll(lambda: search(moss, "DocumentReference", ada.identity.hex()))
             (item,) = await expect_items(moss, "letter", 1)
             for dose in ("2.5", "10"):
                 await moss.post(f"/staff/inbox/{item['id']}/acknowledgement", {"version": item["version"]})
                 await expect_items(moss, "letter", 0)
-                corrected_file = file | {"id": file_id} | encoded(f"Ramipril {dose} mg")
+                corrected_file = (
+                    file | {"id": file_id} | encoded(SHORTENED_TEXT.replace("Ramipril 5", f"Ramipril {dose}"))
+                )
                 assert (await sides.sender.put(f"/fhir/Binary/{file_id}", corrected_file)).status == 200
                 (item,) = await expect_items(moss, "letter", 1)
                 assert item["parts"][0]["change"] == "corrected"
+            assert (
+                await sides.sender.put(f"/fhir/Binary/{file_id}", corrected_file | encoded(WHOLE_TEXT))
+            ).status == 200
+
+            async def can_read_file():
+                return (await moss.get(f"/fhir/Binary/{file_id}")).status == 200
+
+            await eventually(can_read_file, False)

@@ -27,9 +27,9 @@ def test_a_brace_in_a_namespace_is_refused():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("control_word", [rb"\f0\fcharset", rb"\fcharset0\f"])
+@pytest.mark.parametrize("control_word", [rb"\f0\fcharset", rb"\f0\\fcharset", rb"\fcharset0\f"])
 def test_a_font_with_an_endless_number_does_not_exhaust_the_reader(control_word):
-    content = rb"{\rtf1{\fonttbl{" + control_word + b"9" * 5_000 + rb"}}Takes sertraline.}"
+    content = rb"{\rtf1{\fonttbl{" + control_word + b"9" * 5_000 + rb"}}Takes ser\fcharset0 traline.}"
     assert "Takes sertraline." in files.file_text.read_file("application/rtf", content).text
 
 

@@ -114,6 +114,7 @@ class Part(msgspec.Struct, frozen=True):
         is_late: Whether the result arrived more than seven days after its clinical time.
         previous: The value that a correction has replaced.
         needs_reading: Whether a result is unfinished, or says more than its value, in a comment or a file.
+        corrected_files: The ids of the records that last replaced a document's separate files.
     """
 
     title: str
@@ -132,6 +133,7 @@ class Part(msgspec.Struct, frozen=True):
     is_late: bool = False
     previous: PreviousValue | None = None
     needs_reading: bool = False
+    corrected_files: bytes = b""
 
     @property
     def needs_person(self) -> bool:

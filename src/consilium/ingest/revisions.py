@@ -277,6 +277,8 @@ class RevisionResolver:
         """Return a new version's payload with the sensitivity categories that it must inherit from the previous
         version. If it keeps some of that version's content, it inherits all of them.
         """
+        if predecessor.is_general and payload.header.resource_type == "Binary":
+            return await asyncio.to_thread(screened_file, payload, self._table)
         own_categories, inherited_categories = (
             set(payload.classes) - {GENERAL},
             set(_categories(predecessor, class_map)) - {GENERAL},
@@ -359,6 +361,21 @@ class RevisionResolver:
             withdrawal.kind, resource_id, FHIR_JSON, full_url, labels=tuple(dict.fromkeys([level, *labels]))
         )
         return Payload(raw, header, classes, withdrawal.record)
+
+
+def screened_file(payload: Payload, table: Table) -> Payload:
+    """Screen the new version of a general letter's file, which arrives without its letter. This blocks.
+
+    A file on its own is restricted, because its origin is unknown. Here the earlier version shows an ordinary origin.
+    """
+    if not table.screens_letters or payload.classes != (RESTRICTED,):
+        return payload
+    file = parse(payload.raw)
+    letter = {"resourceType": "DocumentReference", "content": [{"attachment": {"url": "urn:file"}}]}
+    classifications = classify([SourcedResource(None, letter), SourcedResource("urn:file", file)], table)
+    if "data" not in file or any(result.classes != (GENERAL,) for result in classifications):
+        return payload
+    return replace(payload, classes=(GENERAL,), header=msgspec.structs.replace(payload.header, labels=("N",)))
 
 
 def with_categories(header: HeaderFields, categories: set[int], table: Table) -> HeaderFields:

@@ -6,10 +6,11 @@ Binary. The letter's record has not changed, but its readers must learn that its
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database.inbox import Item
 from consilium.formats.fhir.values import parts, text
@@ -40,27 +41,37 @@ def files_in(reading: Reading) -> list[NewRecord]:
     return list(filter(is_corrected, reading.news))
 
 
-def records_to_search(reading: Reading, files: Sequence[NewRecord], items: Collection[Item]) -> set[bytes]:
-    """Return the files' versions, the documents in the items, and the records written at about the same time."""
+def searches(reading: Reading, files: Sequence[NewRecord], items: Collection[Item]) -> Iterator[set[bytes]]:
+    """Yield the records among which to look for the documents: those in the items, and then the nearest ones too.
+
+    Each set includes the files' versions, because only a read that includes a file resolves the links to it.
+    """
     lines, authors = reading.lines, {file.line.author for file in files}
     version_ids = {version for file in files for version in file.versions}
-    times_ms = {lines[version].anchored_ms for version in version_ids}
-    distances_ms = {
-        line.record: min(abs(line.anchored_ms - time_ms) for time_ms in times_ms)
-        for line in lines.values()
-        if line.author in authors
-    }
-    nearest_ids = sorted(distances_ms, key=distances_ms.__getitem__)[:NEARBY_RECORDS_MAX]
-    document_ids = {record_id for record_id in nearest_ids if distances_ms[record_id] <= DAY_MS}
-    document_ids |= distances_ms.keys() & {
-        part.record for item in items for part in item.parts if part.resource_type in DOCUMENT_TYPES
-    }
-    current_ids = successors(list(lines.values()), document_ids)
-    return {
-        record_id
-        for record_id in version_ids | {current_ids.get(record_id, record_id) for record_id in document_ids}
-        if record_id and lines[record_id].visible and not lines[record_id].is_placeholder
-    }
+
+    def with_versions(document_ids: set[bytes]) -> set[bytes]:
+        current_ids = successors(list(lines.values()), document_ids)
+        return {
+            record_id
+            for record_id in version_ids
+            | {current_ids.get(record_id, record_id) for record_id in document_ids}
+            if record_id and lines[record_id].visible and not lines[record_id].is_placeholder
+        }
+
+    def distance(line: RecordLine) -> tuple[int, int]:
+        return min(
+            (abs(line.anchored_ms - lines[version].anchored_ms), abs(line.position - lines[version].position))
+            for version in version_ids
+        )
+
+    item_parts = (part for item in items for part in item.parts if part.resource_type in DOCUMENT_TYPES)
+    if known_ids := lines.keys() & {part.record for part in item_parts}:
+        yield with_versions(known_ids)
+    nearest_lines = sorted((line for line in lines.values() if line.author in authors), key=distance)
+    yield with_versions(
+        known_ids
+        | {line.record for line in nearest_lines[:NEARBY_RECORDS_MAX] if distance(line)[0] <= DAY_MS}
+    )
 
 
 def with_documents(

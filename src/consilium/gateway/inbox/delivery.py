@@ -149,6 +149,7 @@ class Delivery:
                 part.change == "outdated",
             )
             is_news |= not is_repair and _finding(new_part) not in (None, _finding(part))
+            is_news |= new_part.corrected_files != part.corrected_files
             # A correction may have been read as a new record before the ledger linked it to its earlier version.
             parts_by_record.setdefault(new_part.record, new_part)
         if (new_parts := tuple(parts_by_record.values())) != item.parts:
@@ -215,11 +216,18 @@ class Delivery:
             if is_unchanged:
                 return replace(part, record=successor_id)
             return replace(withdrawn, record=successor_id, title="" if line.erased else part.title)
-        if new_part.digest == part.digest:
+        if (
+            successor_id == part.record
+        ):  # Only a file has changed. Its link reads differently next to that file.
+            new_part = replace(new_part, digest=part.digest)
+        new_part = replace(new_part, corrected_files=new_part.corrected_files or part.corrected_files)
+        if new_part.corrected_files != part.corrected_files:
+            change: inbox.Change = "corrected"
+        elif new_part.digest == part.digest:
             change = "" if part.change == "outdated" else part.change
         else:
             is_completion = part.resource_type == "DiagnosticReport" and stage_of(resource) < Stage.CORRECTED
-            change = "" if is_completion and successor_id not in reading.corrected_files else "corrected"
+            change = "" if is_completion and not part.corrected_files else "corrected"
         is_critical = new_part.is_critical or part.is_critical
         return replace(
             self._with_previous(new_part, part), change=change, is_critical=is_critical, is_late=part.is_late

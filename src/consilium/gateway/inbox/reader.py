@@ -360,17 +360,22 @@ class NoticeReader:
     ) -> Reading:
         if not (files := corrected_files.files_in(reading)):
             return reading
-        record_ids = {
-            record_id
-            for record_id in corrected_files.records_to_search(reading, files, items)
-            if situation.lines[record_id].bundle not in situation.postponed_bundles
-        }
-        entries = await self._read_some(
-            requester, situation, await self._readable(requester, situation, record_ids)
-        )
-        await self._log(requester, situation, entries)
-        known_ids = {part.record for item in items for part in item.parts}
-        return corrected_files.with_documents(reading, files, entries, known_ids)
+        known_ids, result = {part.record for item in items for part in item.parts}, reading
+        for record_ids in corrected_files.searches(reading, files, items):
+            open_ids = [
+                record_id
+                for record_id in record_ids
+                if situation.lines[record_id].bundle not in situation.postponed_bundles
+            ]
+            entries = await self._read_some(
+                requester, situation, await self._readable(requester, situation, open_ids)
+            )
+            await self._log(requester, situation, entries)
+            result = corrected_files.with_documents(reading, files, entries, known_ids)
+            found_ids = b"".join(result.corrected_files.values())
+            if all(file.line.record in found_ids for file in files):
+                break
+        return result
 
     async def _read_some(
         self, requester: FhirRequester, situation: Situation, record_ids: set[bytes]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -80,8 +79,10 @@ class Reading:
         by_kind = notices.notices_of(self.entries[record_id], is_sensitive=is_sensitive, ranking=self.ranking)
         if (file_ids := self.corrected_files.get(record_id)) is None:
             return by_kind
-        digest = hashlib.sha256(record_id + file_ids).digest()[: notices.DIGEST_BYTES]
-        return {kind: replace(part, digest=digest, change="corrected") for kind, part in by_kind.items()}
+        return {
+            kind: replace(part, corrected_files=file_ids, change="corrected")
+            for kind, part in by_kind.items()
+        }
 
     def answering(self, entry: Entry) -> list[Entry]:
         """Return a record and the reports that list it, any of which may name its order."""

@@ -38,7 +38,7 @@ _RTF_MARGINS: Final = re.compile(
 _RTF_RAISED: Final = re.compile(r"\\(?:super|up[1-9]\d*)(?![a-z]) ?")
 _RTF_NOT_PLAIN: Final = re.compile(r"\\(?:deleted|striked?|v|ffl|annotation)(?![a-z0])")
 """Revisions, hidden text, choices and comments, whose meaning plain text would change."""
-_RTF_CHARSET: Final = re.compile(r"(?<!\\)\\fcharset\d{1,10}")
+_RTF_CHARSET: Final = re.compile(r"\\fcharset\d{1,10} ?")
 """striprtf searches for the semicolon after a font's character set, and takes cubic time if there is none."""
 _RTF_PICTURE_MARKUP: Final = re.compile(r"\{[^{}]*\}|\\[a-z]+-?\d*|\s")
 
@@ -64,7 +64,7 @@ def read_rtf(source: str) -> tuple[str, str, list[str], str]:
 
 
 def _rtf_text(document: str) -> str:
-    document = _RTF_CHARSET.sub(r"\g<0> font;", document)
+    document = _RTF_CHARSET.sub(r"\g<0>{\\*\\end;}", document)
     return str(rtf_to_text(document, errors="replace"))  # type: ignore[no-untyped-call]
 
 

@@ -5,6 +5,8 @@ import pytest
 from consilium.database import following, inbox
 from tests.unit.gateway.inbox.practice import ADA, FAMILY_DOCTOR, NOW, SENSITIVE, Practice
 
+OTHER_HOSPITAL = bytes([9]) * 16
+
 
 @pytest.fixture
 def practice(database):
@@ -70,3 +72,30 @@ async def test_the_same_content_a_repair_and_a_forbidden_file_are_no_news(practi
     practice.acknowledge()
     await practice.receive(binary(data), replaces=file_id, **options)
     assert changes(practice) == []
+
+
+@pytest.mark.parametrize("document", [letter, report])
+async def test_a_later_update_of_the_document_keeps_the_mark_and_is_no_news(practice, document):
+    file_id = await practice.receive(binary("NSBtZw=="))
+    document_id = await practice.receive(document(file_id), author=OTHER_HOSPITAL)
+    await practice.receive(binary("MTAgbWc="), replaces=file_id)
+    document_id = await practice.receive(document(file_id), author=OTHER_HOSPITAL, replaces=document_id)
+    assert changes(practice) == [(document_id, "corrected")]
+    practice.acknowledge()
+    await practice.receive(
+        document(file_id) | {"language": "en"}, author=OTHER_HOSPITAL, replaces=document_id
+    )
+    assert changes(practice) == []
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+async def test_a_letter_is_found_at_the_end_of_a_large_import(database, is_known):
+    practice, problems = Practice(database), [{"resourceType": "Condition"}] * 250
+    file_id = (len(problems) + 1).to_bytes(16, "big")
+    if is_known:
+        practice.do(following.start, FAMILY_DOCTOR)
+    await practice.receive(*problems, binary("NSBtZw=="), letter(file_id))
+    practice.do(following.start, FAMILY_DOCTOR)
+    await practice.receive(binary("MTAgbWc="), replaces=file_id)
+    assert [change for _, change in changes(practice)] == ["corrected"]
+    assert (len(practice.requests[-1]) == 3) == is_known
