@@ -147,7 +147,7 @@ export async function verifyReceipt(bytes, genesisFile, trustedHeader, sealed = 
   if (receipt.start) headers.push(receipt.start.header);
   for (const at of headers) need(at.version === 1n && same(at.chainId, genesis.chainId), "another chain's header"); // 2
   const trusted = await trustedOf(receipt, top, headers, trustedHeader ?? null); // 3
-  if (trusted && trusted.height >= receipt.header.height) requireMerkleProof(receipt);
+  if (trusted && trusted.height > receipt.header.height) requireMerkleProof(receipt);
   const topHash = sealed && toHex(await headerHash(top));
   let sealedBy = null;
   if (receipt.sealing && !sealed?.has(topHash)) {

@@ -126,7 +126,7 @@ def private_methods(
             return method if is_signed else replace(method, privileged=True)
 
         async def handler(context: Context, params: Any) -> Any:
-            if context.caller.privileged:
+            if context.caller.privileged and not getattr(params, "for_outsider", False):
                 return await method.handler(context, params)
             if listener_method is None:
                 raise Refused("rpc.unknown_method", f"{method.name} needs the node's bearer token")

@@ -51,6 +51,8 @@ class LookupLog:
         self._saving: asyncio.Task[None] | None = None
         self._wait_until_s = 0.0
         self._retry_s = 0.0
+        self._is_first_save = True
+        """The first save also stores the entries that an earlier process has left in the spool."""
 
     async def add(self, patients: Iterable[bytes], lookup: StaffRead, *, is_urgent: bool = False) -> None:
         """Log a lookup of some patients. While the database is unavailable, the entries wait in memory.
@@ -69,7 +71,7 @@ class LookupLog:
 
     async def flush(self, *, is_urgent: bool = False) -> None:
         """Begin to store the entries that wait, and wait briefly for that unless the caller is urgent."""
-        if not self._unsaved or monotonic_s() < self._retry_s:
+        if not (self._unsaved or self._is_first_save) or monotonic_s() < self._retry_s:
             return
         if self._saving is None or self._saving.done():
             self._saving, self._wait_until_s = asyncio.create_task(self._save_all()), monotonic_s() + WAIT_S
@@ -77,13 +79,14 @@ class LookupLog:
             await asyncio.wait([self._saving], timeout=max(self._wait_until_s - monotonic_s(), 0))
 
     async def _save_all(self) -> None:
-        while batch := dict(self._unsaved):
+        while (batch := dict(self._unsaved)) or self._is_first_save:
             self._wait_until_s = monotonic_s() + WAIT_S
             try:
                 await self._calls.run(self._save, [(key[0], lookup) for key, lookup in batch.items()])
             except Refused:
                 self._retry_s = monotonic_s() + OUTAGE_S
                 return
+            self._is_first_save = False
             for key in batch:
                 self._saved[key] = True
                 del self._unsaved[key]
@@ -122,6 +125,8 @@ class PatientTables:
         from consilium.database import staff_reads
         from consilium.gateway.audit.spool import Parcel, Spool
 
+        if not reads and not self._open_database.was_created:
+            return
         database = self._open_database()
         spool = self._spool = self._spool or Spool(database)
         paths = (

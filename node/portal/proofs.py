@@ -5,6 +5,7 @@ The functions are pure, so that `CertifiedState.judge` can run them.
 
 from __future__ import annotations
 
+from consilium.client.rpc.client import UNUSED_KEY
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.switches import has_sharing_rules
 from consilium.contracts.people import identity
@@ -23,18 +24,18 @@ def needs_signatures(key: bytes, since: int | None, time_ms: int, state: StateRe
     return not is_for_partner and has_sharing_rules(state, time_ms)
 
 
-def may_fall_back(credentials: access.Credentials, key: bytes, is_cut_off: bool, state: StateReader) -> bool:
+def may_fall_back(credentials: access.Credentials, key: bytes, is_outage: bool, state: StateReader) -> bool:
     """Return whether a caller gets the Merkle proof if the validators do not sign.
 
     The host's clinicians must always be able to work, and its patients must be able to restrict access in an outage.
-    Anybody else could aim only at an absent key, so in an outage they get the proofs of existing and fixed ones.
+    Anybody else then gets only the network's own entries, because a member can write any other entry where it likes.
     """
     visitor = access.visitor_of(credentials, state)
     if visitor is not None and visitor.is_own_staff:
         return True
-    if not is_cut_off:
+    if not is_outage:
         return False
-    if len(key) == 1 or state.get(key) is not None:
+    if _is_networks_entry(state, key):
         return True
     caller, host = access.caller_of(credentials, state), credentials.host
     if visitor is not None or caller is None or host is None:
@@ -43,3 +44,11 @@ def may_fall_back(credentials: access.Credentials, key: bytes, is_cut_off: bool,
         identity.require(state, account).sponsor == host or last_treatment(state, account, host) is not None
         for account in (caller, *access.patients_of_key(state, key))
     )
+
+
+def _is_networks_entry(state: StateReader, key: bytes) -> bool:
+    """Return whether a key is that of a setting or of a member's identity, or the one that only proves a header."""
+    if len(key) == 1:
+        return key == UNUSED_KEY or state.get(key) is not None
+    raw = state.get(key) if key.startswith(keys.IDENTITY) else None
+    return raw is not None and identity.IDENTITIES.decode(raw).kind == identity.INSTITUTION

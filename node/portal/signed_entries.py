@@ -32,6 +32,7 @@ from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequest, PeerRequests, RequestFormat
 from consilium.runtime.batching import Batcher
 from consilium.runtime.cache import BoundedCache
+from consilium.runtime.clock import monotonic_s
 from consilium.storage.chain import ChainStore
 
 KEYS_PER_REQUEST_MAX: Final = 64
@@ -39,6 +40,9 @@ REQUESTS_PER_PEER_MAX: Final = 8
 REQUESTS_MAX: Final = 64
 SIGNING_TIMEOUT_S: Final = 2.0
 """How long a validator may take, which includes storing a block that the asking node already has."""
+PAUSE_S: Final = 4.0
+"""How long callers get an immediate error after the validators have failed to sign the newest state."""
+TOO_FEW: Final = "too few validators have signed this entry in time"
 CACHE_BYTES_MAX: Final = 4 * 1024 * 1024
 KINDS: Final = frozenset({Kind.ENTRIES_REQUEST, Kind.ENTRY_SIGNATURES})
 LIMITS: Final[dict[int, int]] = {
@@ -68,6 +72,10 @@ _FORMAT: Final = RequestFormat(
 )
 
 
+class Unsigned(Refused):
+    """The error `rpc.no_quorum` or `rpc.busy`, if the validators have failed to sign."""
+
+
 class SignedEntries:
     """Collects signatures for this node's callers, and signs for its peers. Use it from one event loop."""
 
@@ -82,6 +90,7 @@ class SignedEntries:
             total_max=REQUESTS_MAX,
             per_peer_max=REQUESTS_PER_PEER_MAX,
         )
+        self._retry_s = 0.0
         self._batches = Batcher(self._collect_all, KEYS_PER_REQUEST_MAX, "rpc.busy")
         self._receipts: BoundedCache[bytes, bytes] = BoundedCache(CACHE_BYTES_MAX, len)
         """Signed receipts, by the checksum of the receipt that each replaces."""
@@ -89,7 +98,7 @@ class SignedEntries:
     async def without_neighbours(self, raw: bytes) -> bytes:
         """Replace the Merkle proof of a state receipt with signatures.
 
-        Raises Refused `rpc.no_quorum` if too few validators are connected, and `rpc.busy` if too few sign in time.
+        Raises Unsigned, or Refused `rpc.busy` if too many callers wait.
         """
         receipt = decode_receipt(raw)
         if not isinstance(receipt.statement, StateStatement):
@@ -122,7 +131,9 @@ class SignedEntries:
         validators = await asyncio.to_thread(self._store.validators, header.next_validators_hash)
         reachable_keys = {self._node_key.public, *self._peers.connected()}.intersection(validators.keys)
         if len(reachable_keys) < validators.quorum:
-            raise Refused("rpc.no_quorum", "too few validators can be reached to sign this entry")
+            raise Unsigned("rpc.no_quorum", "too few validators can be reached to sign this entry")
+        if monotonic_s() < self._retry_s:
+            raise Unsigned("rpc.busy", TOO_FEW)
         signatures_by_signer: dict[bytes, list[bytes]] = {}
         attempts = [asyncio.create_task(self._ask(signer, header, entries)) for signer in reachable_keys]
         try:
@@ -134,7 +145,11 @@ class SignedEntries:
             for task in attempts:
                 task.cancel()
             await asyncio.gather(*attempts, return_exceptions=True)
-        raise Refused("rpc.busy", "too few validators have signed this entry in time")
+        if (
+            header.height == self._store.tip.height
+        ):  # A caller could choose an old height that peers have pruned.
+            self._retry_s = monotonic_s() + PAUSE_S
+        raise Unsigned("rpc.busy", TOO_FEW)
 
     async def _ask(
         self, signer: bytes, header: Header, entries: list[StateStatement]

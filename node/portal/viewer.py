@@ -27,6 +27,7 @@ from consilium.node.portal import access, proofs, representatives
 from consilium.node.portal.chart_index import ChartIndex
 from consilium.node.portal.lookups import LookupLog
 from consilium.node.portal.other_members import VisibleEvents, Visitor, patients_among
+from consilium.node.portal.signed_entries import Unsigned
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import EventFilter
 from consilium.node.rpc.params import EventsParams, StateReceiptParams
@@ -178,8 +179,9 @@ class Viewer:
         try:
             return await self._host.without_neighbours(receipt)
         except Refused as refusal:
-            is_cut_off = refusal.code == "rpc.no_quorum"
-            if await state.judge(partial(proofs.may_fall_back, credentials, key, is_cut_off)):
+            # A caller could cause a failure with an old height, or by filling the queue.
+            is_outage = isinstance(refusal, Unsigned) and params.height is None
+            if await state.judge(partial(proofs.may_fall_back, credentials, key, is_outage)):
                 return receipt
             if self._key is None:  # Clients send their token only after this error.
                 raise Refused(UNAUTHORISED, f"{refusal.detail}, so the query needs a portal token") from None

@@ -201,12 +201,20 @@ class RemoteLedger:
                 raise Refused("rpc.behind", f"{listener.url} proved a value of block {proved.height}")
             return proved.value
 
+        async def reported_value(listener: Listener) -> bytes | None:
+            params = validators.signed({"key": key.hex()})
+            return (await validators.call(listener, "state.get", params, values.StateValue)).value
+
         try:
             async with self._proof_slots:
                 return await validators.first(
                     lambda listener: CATCH_UP.call(partial(prove, listener), "rpc.behind")
                 )
         except Refused as refusal:
+            if (
+                refusal.code == "rpc.no_quorum"
+            ):  # Too few validators sign, so two listeners must agree instead.
+                return await validators.agreed(reported_value, needs_two=True)
             if refusal.code != "portal.unauthorised" or not key.startswith(prefixes.IDENTITY):
                 raise
         return (await self.redacted([key]))[key]

@@ -120,6 +120,9 @@ class StateReceiptParams(_Params, frozen=True, tag_field="kind", tag="state"):
     key: HexKey
     height: Height | None = None
     since: Height | None = None
+    for_outsider: Annotated[
+        bool, msgspec.Meta(description="Answer as if the caller lacked the node's token.")
+    ] = False
 
 
 class ExtendParams(_Params, frozen=True):

@@ -281,7 +281,7 @@ async def is_in_aimed_proof(town, hidden_key):
     assert verify_receipt(receipt, town.network.genesis).key == nearby_key
     operators_receipt = await town.north.rpc.state_receipt(nearby_key)
     assert (target in operators_receipt) == ((await town.north.rpc.state(hidden_key))[0] is not None)
-    return target in receipt
+    return target in receipt + await town.north.rpc.outsiders_state_receipt(nearby_key)
 
 
 async def compare(world, has_visits):

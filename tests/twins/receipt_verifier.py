@@ -334,9 +334,7 @@ def verify(raw: bytes, genesis_text: bytes, trusted: bytes | None = None) -> dic
         need(top[2] > header[2], "a later header")
         need(top_of_path(header_hash(header), extension[1]) == top[12], "history")
     if statement[0] == "entry" and trusted is not None:
-        need(
-            any(header_hash(h) == trusted and h[2] < header[2] for h in headers), "an earlier trusted header"
-        )
+        need(any(header_hash(h) == trusted and h[2] <= header[2] for h in headers), "no later trusted header")
     return prove(statement, header, chain_id)
 
 

@@ -98,7 +98,7 @@ def verify_receipt(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -
         if header.version != BLOCK_VERSION:
             raise Refused("receipt.invalid", f"a header has version {header.version}; known: {BLOCK_VERSION}")
     trusted_height = _check_trust(receipt, trusted)
-    if trusted_height is not None and trusted_height >= receipt.header.height:
+    if trusted_height is not None and trusted_height > receipt.header.height:
         require_merkle_proof(receipt)
     part = "header"
     try:

@@ -348,7 +348,7 @@ def _wrong_entries():
     }
     for name, raw in invalid_receipts.items():
         yield Forged(name, world.genesis, None, raw, "receipt.invalid")
-    for since in (4, 6):
+    for since in (5, 6):
         raw, trusted = signed(world, build.state(KEY, 3, since=since)), header_hash(world, since)
         yield Forged(
             f"an entry under the trusted header {since}", world.genesis, trusted, raw, "receipt.untrusted"

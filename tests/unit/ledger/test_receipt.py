@@ -104,10 +104,10 @@ def test_a_verdict_receipt_includes_the_result_and_the_transaction() -> None:
 
 @pytest.mark.parametrize(
     "case",
-    [case for case in CASES if case.trusted is None and not case.name.startswith("entry")],
+    [case for case in CASES if case.trusted is None],
     ids=lambda case: case.name,
 )
-def test_any_header_in_a_merkle_receipt_can_be_the_trusted_header(case: Case) -> None:
+def test_any_header_in_a_receipt_can_be_the_trusted_header(case: Case) -> None:
     receipt = decode_receipt(case.receipt)
     on_the_way = [receipt.header, receipt.top, *(change.header for change in receipt.changes)]
     for header in on_the_way:

@@ -372,6 +372,15 @@ class RpcClient:
         """Return a receipt that proves a state key's value or absence at `height`."""
         return await self._receipt({"kind": "state", "key": key.hex(), "height": height, "since": since})
 
+    async def outsiders_state_receipt(self, key: bytes) -> bytes:
+        """Return a public entry's receipt for a third party. Under `rpc.require_token`, it reveals no other entry."""
+        try:
+            return await self._receipt({"kind": "state", "key": key.hex(), "for_outsider": True})
+        except Refused as refusal:
+            if refusal.code != "rpc.invalid_params":  # A node of an earlier release has only Merkle proofs.
+                raise
+        return await self.state_receipt(key)
+
     async def newest(self, nonce: bytes) -> list[bytes]:
         """Ask the validators for their newest block and time. Return their signed, encoded
         `consensus.freshness.Newest` replies.

@@ -264,7 +264,7 @@ class _Reader:
         declare_entry(provenance)
         if await requester.session.state(RECORDS, provenance.record) is None:
             raise Refused("gateway.not_found", "the record is not on the ledger yet, so it has no receipt")
-        receipt = await requester.session.rpc.state_receipt(RECORDS.key(provenance.record))
+        receipt = await requester.session.rpc.outsiders_state_receipt(RECORDS.key(provenance.record))
         return attachment(receipt, "application/octet-stream", f"{provenance.record.hex()}.receipt")
 
     async def _provenance(self, request: web.Request, requester: FhirRequester) -> list[Entry]:

@@ -245,6 +245,9 @@ class MemoryRpcClient:
         self._called("release")
         return await self.service.release(transaction, operation, signature, start, **options)
 
+    async def outsiders_state_receipt(self, key: bytes) -> bytes:
+        return await self.state_receipt(key)
+
     async def state_receipt(self, key: bytes, height: int | None = None) -> bytes:
         return await self.service.state_receipt(key, await self._certified() if height is None else height)
 

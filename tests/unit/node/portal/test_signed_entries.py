@@ -14,7 +14,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from consilium.ledger.receipt_format import SignedStateStatement, decode_receipt
 from consilium.node.portal.listener import Host, portal_methods
-from consilium.node.portal.signed_entries import KEYS_PER_REQUEST_MAX, SignedEntries
+from consilium.node.portal.signed_entries import KEYS_PER_REQUEST_MAX, SignedEntries, Unsigned
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.contracts import DAN, DORA, NORTH, PETRA, SOUTH, WEST
 from tests.unit.ledger.receipts_world import ABSENT, KEY, builder, quiet
@@ -89,7 +89,7 @@ async def proof_for(caller, key, failure=None, version=10, **params):
 
     async def without_neighbours(receipt):
         if failure:
-            raise Refused(failure)
+            raise failure
         return b"signed"
 
     host = Host(NORTH.id, lambda: listener.world.state, without_neighbours=without_neighbours)
@@ -114,19 +114,20 @@ async def test_proofs_stay_as_they_were_until_the_vote():
 
 
 @pytest.mark.parametrize(
-    ("caller", "key", "when_slow", "when_cut_off"),
+    ("caller", "key", "when_provoked", "in_outage"),
     [
         (DAN, ABSENT_KEY, "merkle", "merkle"),
         (PETRA, ABSENT_KEY, "rpc.busy", "merkle"),
         (PETRA, TREATING.key(PETRA.id, WEST.id), "rpc.busy", "merkle"),
         (DORA, ABSENT_KEY, "rpc.busy", "rpc.no_quorum"),
-        (SOUTH, ABSENT_KEY, "rpc.busy", "rpc.no_quorum"),
-        (None, ABSENT_KEY, "portal.unauthorised", "portal.unauthorised"),
+        (SOUTH, identity.IDENTITIES.key(DORA.id), "rpc.busy", "rpc.no_quorum"),
+        (None, b"\xff", "portal.unauthorised", "portal.unauthorised"),
         (None, identity.IDENTITIES.key(SOUTH.id), "portal.unauthorised", "merkle"),
     ],
 )
 async def test_without_signatures_only_the_hosts_staff_and_patients_can_aim(
-    caller, key, when_slow, when_cut_off
+    caller, key, when_provoked, in_outage
 ):
-    assert await proof_for(caller, key, "rpc.busy") == when_slow
-    assert await proof_for(caller, key, "rpc.no_quorum") == when_cut_off
+    assert await proof_for(caller, key, Refused("rpc.busy")) == when_provoked
+    assert await proof_for(caller, key, Unsigned("rpc.busy"), height=1) == when_provoked
+    assert await proof_for(caller, key, Unsigned("rpc.no_quorum")) == in_outage
