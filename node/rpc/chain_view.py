@@ -24,7 +24,8 @@ from consilium.runtime.threads import Bulkhead
 from consilium.storage.chain import ChainStore, Place
 
 TRANSACTIONS_PER_PAGE: Final = 500
-EVENTS_PER_READ: Final = 1_000
+EVENTS_PER_READ: Final = 8
+"""Pages are small, because the last one reads into later blocks."""
 
 
 class ChainView:

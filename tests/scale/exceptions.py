@@ -115,6 +115,7 @@ UNMEASURED: Final = {
 
 UNSTARTED_JOBS: Final = {
     "consilium/applications/devices/cli/hub.py": "It runs in a command, on the patient's hub.",
+    "consilium/cli/node/chain.py": "It polls for a command's --follow.",
     "consilium/cli/node/cluster.py": "It refreshes a command's display.",
     "consilium/cli/node/top.py": "It refreshes a command's display.",
     "consilium/gateway/app/worker_process.py": "It sends a worker's heartbeat, and the simulator has no workers.",
