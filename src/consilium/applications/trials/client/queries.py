@@ -100,7 +100,7 @@ async def find_participants(
     """Return participants with their current keys and consents, and None for each id that has never consented.
 
     With `is_for_site`, a form that a new key has signed counts immediately. The site saw that signature, and its
-    visits must go on during the waiting period.
+    visits must continue during the waiting period.
     """
     if not participant_ids:
         return []
