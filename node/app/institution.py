@@ -75,6 +75,7 @@ class Institution:
         metrics: Metrics,
         next_block: Callable[[], asyncio.Event],
         peer_capabilities: Callable[[bytes], str],
+        is_fetching_events: Callable[[], bool],
     ) -> None:
         executor, node_public_key = resources.executor, resources.key.public
         self.database = None if resources.wallet is None else LazyDatabase(config, resources.wallet)
@@ -246,6 +247,7 @@ class Institution:
                 self.own_records.log,
                 self._notifications.notify,
                 resources.clock,
+                is_fetching_events,
             )
             self.patient_requests = PatientRequests(
                 reads=self.own_records,

@@ -127,6 +127,7 @@ class Services:
             metrics=metrics,
             next_block=lambda: kernel.waiters.next_block,
             peer_capabilities=mesh.about_peer,
+            is_fetching_events=self.event_history.is_fetching,
         )
         self.custody = self.institution.custody
         self.custody.is_cut_off = lambda: self.quorum_watch.is_cut_off

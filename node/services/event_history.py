@@ -3,12 +3,13 @@
 Suppose that Lake loses its disk, and all its peers have pruned their blocks. A snapshot gives Lake the state, but
 charts are listed from events, to which no header commits. Lake therefore asks every validator for the digest of a page
 of events. It downloads the page once f + 1 of them report the same digest, because one of those must be honest.
+With three validators, f is 0, but Lake still requires two.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Annotated, Final
 
@@ -24,6 +25,7 @@ from consilium.node.peers.requests import UNSENT, PeerRequest, PeerRequests, Req
 from consilium.node.services.private_data.forwarding import capable_peers
 from consilium.node.stores.event_pages import PAGE_BYTES_MAX, EventPage, page_writes, read_page
 from consilium.node.sync.read_throttle import ReadThrottle
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.jobs import BackgroundJob, Periodic, Service
 from consilium.runtime.periodic import Pause
 from consilium.runtime.threads import in_thread
@@ -33,6 +35,8 @@ KINDS: Final = (Kind.EVENTS_REQUEST, Kind.EVENTS_RESPONSE)
 CAPABILITY: Final = "events"
 RETRY_S: Final = 3.0
 """The pause after a page that too few validators have confirmed."""
+STALLED_S: Final = 30.0
+"""After this long without a page, readers stop waiting for the events, and use those that the node has."""
 IDLE_S: Final = 3_600.0
 RESPONSE_TIMEOUT_S: Final = 10.0
 REQUESTS_MAX: Final = 16
@@ -89,7 +93,9 @@ class EventHistory:
         self._throttle = ReadThrottle()
         self._partial_height: list[tuple[int, bytes]] = []
         """The confirmed first events of a height that continues in the next page."""
-        self._failed_downloads: Counter[bytes] = Counter()
+        self._download_s: defaultdict[bytes, float] = defaultdict(float)
+        """How long each peer's last download took, so that a slow peer cannot hold the others up."""
+        self._progress_s = monotonic_s()
         self._problem = ""
 
     def jobs(self) -> list[BackgroundJob]:
@@ -105,12 +111,19 @@ class EventHistory:
         """Handle a peer message whose kind is in KINDS. Raises Refused if it is malformed."""
         self._requests.handle(peer, kind, body)
 
+    def is_fetching(self) -> bool:
+        """Return whether events are missing, and are expected to arrive."""
+        return (
+            self._is_wanted and self._chain.events_base > 0 and monotonic_s() < self._progress_s + STALLED_S
+        )
+
     def status(self) -> dict[str, int | None]:
         """Return the fields that the `sync` section of `NodeApi.status` has about events."""
         missing_count = self._chain.base - self._chain.events_fetched
         return {
             "events_base_height": self._chain.events_base,
             "events_missing_blocks": missing_count if self._is_wanted else None,
+            "is_fetching_events": self.is_fetching(),
         }
 
     async def fetch_page(self) -> Pause | None:
@@ -126,7 +139,7 @@ class EventHistory:
             self._problem = "snapshot.events_unconfirmed"
             return None
         await in_thread(self._store, page)
-        self._problem = ""
+        self._problem, self._progress_s = "", monotonic_s()
         if not chain.events_base:
             _log.info("state_sync.events_fetched", height=chain.base)
         return Pause(0.0)
@@ -156,7 +169,7 @@ class EventHistory:
                 if digest is None:
                     continue
                 peers_by_digest[digest].append(peer)
-                if len(peers_by_digest[digest]) > validators.f:
+                if len(peers_by_digest[digest]) >= max(validators.weak_quorum, min(2, validators.n - 1)):
                     for dissenter in (
                         key for other, keys in peers_by_digest.items() if other != digest for key in keys
                     ):
@@ -171,11 +184,13 @@ class EventHistory:
 
     async def _download(self, request: EventsRequest, digest: bytes, peers: list[bytes]) -> EventPage | None:
         request = msgspec.structs.replace(request, is_digest=False)
-        for peer in sorted(peers, key=self._failed_downloads.__getitem__):
+        for peer in sorted(peers, key=self._download_s.__getitem__):
+            started_s = monotonic_s()
             encoded_page = await self._requests.put(peer, request, RESPONSE_TIMEOUT_S)
             if encoded_page is not None and _PAGE_TAG.digest(encoded_page) == digest:
+                self._download_s[peer] = monotonic_s() - started_s
                 return await asyncio.to_thread(codec.decode, encoded_page, EventPage, PAGE_BYTES_MAX)
-            self._failed_downloads[peer] += 1
+            self._download_s[peer] += RESPONSE_TIMEOUT_S
             if encoded_page is not None:
                 _log.warning("state_sync.events_differ", peer=peer.hex(), height=request.first_height)
         return None

@@ -70,7 +70,9 @@ class LateReads:
         log: OwnReadingLog,
         notify: Callable[[bytes], None],
         clock_ms: Callable[[], int],
+        is_fetching_events: Callable[[], bool] = bool,
     ) -> None:
+        self._is_fetching_events = is_fetching_events
         self._institution, self._chain, self._database = institution, chain, database
         self._log, self._notify, self._clock_ms = log, notify, clock_ms
         self._position: Place | None = None
@@ -98,8 +100,10 @@ class LateReads:
 
     def _follow(self) -> Pause | None:
         chain = self._chain
-        # A snapshot skips blocks, and a recovery from a lost quorum discards some.
-        oldest, newest = Place(chain.base, EVENT_INDEX_LAST), Place(chain.tip.height, EVENT_INDEX_LAST)
+        if self._is_fetching_events():
+            return Pause(IDLE_S)
+        # A snapshot can leave a gap, and a recovery from a lost quorum discards blocks.
+        oldest, newest = Place(chain.events_base, EVENT_INDEX_LAST), Place(chain.tip.height, EVENT_INDEX_LAST)
         position = min(max(self._position or self._stored_position() or newest, oldest), newest)
         events, next_position = chain.events_of_kinds(position, EVENTS_READ_MAX, (GRANTED.name, CARRIED.name))
         for event in events:

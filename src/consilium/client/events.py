@@ -228,8 +228,14 @@ async def events_of(
 
 
 async def first_position(rpc: RpcClient) -> Cursor:
-    """Return the position before the node's oldest event. A node that started from a snapshot may lack earlier ones."""
-    base_height = events_base_height(await rpc.status())
+    """Return the position before the node's oldest event. A node that started from a snapshot may lack earlier ones.
+
+    Raises Refused `rpc.behind` while the node is fetching those, because a list would look complete without them.
+    """
+    status = await rpc.status()
+    if (status.get("sync") or {}).get("is_fetching_events"):
+        raise Refused("rpc.behind", "the node is still fetching the events before its snapshot")
+    base_height = events_base_height(status)
     return Cursor(base_height + 1, -1) if base_height else BEFORE_ALL
 
 

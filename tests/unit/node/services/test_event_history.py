@@ -2,12 +2,15 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 
+from consilium.client.events import first_position
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.ledger.validators import ValidatorSet
 from consilium.node.services import event_history
 from consilium.node.services.event_history import EventHistory
 from consilium.node.stores import event_pages
@@ -79,7 +82,11 @@ class Network:
                 await self.newcomer.fetch_page()
 
     def check_complete(self):
-        assert self.newcomer.status() == {"events_base_height": 0, "events_missing_blocks": 0}
+        assert self.newcomer.status() == {
+            "events_base_height": 0,
+            "events_missing_blocks": 0,
+            "is_fetching_events": False,
+        }
         expected = [entry for entry in self.source.events(START, 1_000) if entry[0].height <= self.chain.base]
         assert len(expected) > self.chain.base > 0
         assert self.chain.events(START, 1_000) == expected
@@ -176,4 +183,38 @@ async def test_an_observer_that_does_not_want_old_events_fetches_none(network):
     assert network.newcomer.status() == {
         "events_base_height": network.chain.base,
         "events_missing_blocks": None,
+        "is_fetching_events": False,
     }
+
+
+async def test_one_of_three_validators_is_not_believed_alone(network):
+    validators = ValidatorSet(network.world.source.context.validators.validators[:3])
+    network.newcomer._validators = lambda: validators
+    network.add(validators.keys[0], Forger)
+    network.add(validators.keys[1])
+    await network.fetch(pages=3)
+    assert network.chain.events_fetched == 0
+
+
+async def test_a_slow_validator_serves_only_one_page(network):
+    slow_node, _ = (network.add(key) for key in network.validator_keys[:2])
+    answer, downloads = slow_node._answer, []
+
+    async def answer_slowly(peer, request):
+        if not request.is_digest:
+            downloads.append(request)
+            await asyncio.sleep(9)
+        return await answer(peer, request)
+
+    slow_node._requests._handler = answer_slowly
+    await network.fetch()
+    network.check_complete()
+    assert len(downloads) == 1
+
+
+async def test_lists_wait_for_the_events_unless_nobody_sends_them(network):
+    rpc = AsyncMock(status=AsyncMock(side_effect=lambda: {"sync": network.newcomer.status()}))
+    with pytest.raises(Refused, match=r"rpc\.behind"):
+        await first_position(rpc)
+    await asyncio.sleep(event_history.STALLED_S + 1)
+    assert (await first_position(rpc)).height == network.chain.base + 1
