@@ -38,7 +38,7 @@ def with_listeners(ports):
 
     def prepare(cluster: LocalCluster) -> None:
         for node, port in zip(cluster.nodes[1:], ports, strict=False):
-            set_values(node.path / CONFIG_FILE, {"rpc.portal_port": port})
+            set_values(node.path / CONFIG_FILE, {"rpc.portal_port": port, "rpc.require_token": True})
 
     return prepare
 

@@ -11,12 +11,15 @@ from consilium.testkit.shared_cluster import SharedCluster
 
 
 @contextmanager
-def network_with_listener(size: int, parent: Path) -> Iterator[tuple[SharedCluster, str]]:
+def network_with_listener(
+    size: int, parent: Path, is_private: bool = False
+) -> Iterator[tuple[SharedCluster, str]]:
     """Start a network in a new folder below `parent`, and yield it with the listener's address."""
     with reserve_port("127.0.0.1", 0) as port:
 
         def configure(cluster):
-            change_config(cluster.nodes[0].path / CONFIG_FILE, {"rpc.portal_port": str(port)}, {})
+            settings = {"rpc.portal_port": str(port)} | ({"rpc.require_token": "true"} if is_private else {})
+            change_config(cluster.nodes[0].path / CONFIG_FILE, settings, {})
 
         with SharedCluster(size, parent / "cluster", prepare=configure) as cluster:
             yield cluster, f"http://localhost:{port}"

@@ -52,8 +52,14 @@ ESTABLISHED_WITHIN_S = 60
 
 @pytest.fixture
 def hospitals(tmp_path):
-    """Provide two hospitals. The first has a portal listener, which shows patients' state only to registered keys."""
-    with network_with_listener(2, tmp_path) as (network, _), network.for_one_test() as cluster:
+    """Provide two hospitals. The first has a portal listener, which shows patients' state only to registered keys.
+
+    It also requires its token, so its portal needs the other hospital's signatures until the outage.
+    """
+    with (
+        network_with_listener(2, tmp_path, is_private=True) as (network, _),
+        network.for_one_test() as cluster,
+    ):
         yield cluster
 
 

@@ -202,7 +202,7 @@ export class Session {
     const key = stateKey(name, ...parts);
     const least = this.#height;
     return this.#whenCertified(async () => {
-      const proved = await this.#proved({ kind: "state", key });
+      const proved = await this.#proved({ kind: "state", key }).catch((error) => this.#reportedState(key, error));
       require(proved.kind === "state" && proved.key === key, "receipt.invalid", "it proves something else");
       require(proved.height >= least, "rpc.behind", `the node shows height ${proved.height}, not ${least}`);
       if (!acceptsAnyAge) await this.#requireRecent(proved.timeMs);
@@ -210,6 +210,16 @@ export class Session {
       const value = proved.value === null ? null : stateValue(name, fromHex(proved.value));
       return { value, height: proved.height, timeMs: proved.timeMs };
     });
+  }
+
+  // A staff member who logs in during an outage has no key on the ledger, so a private node proves nothing to her. She cannot sign
+  // anything either, and already relies on her institution for the chart, so she accepts its word.
+  async #reportedState(key, error) {
+    if (error.code !== NO_QUORUM || this.inOutage !== "read-last-state") throw error;
+    if (await this.keyIsRegistered().then(() => true, () => false)) throw error;
+    const [status, { value }] = await Promise.all([this.rpc.call("node.status"), this.rpc.gathered("state.get", { key })]);
+    if (!status.outage_since_ms) throw error;
+    return { kind: "state", key, value: value === null ? null : toHex(fromBase64(value)), height: this.#height, timeMs: status.tip_time_ms };
   }
 
   async #requireRecent(timeMs) {
