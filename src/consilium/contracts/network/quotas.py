@@ -12,7 +12,9 @@ decisions at twice the quota, so that frequent reading cannot block consent chan
 emergencies are never rejected (`NEVER_REFUSED`); they write little and cannot be repeated indefinitely. A guest's
 growth counts against the inviting patient and stops at half that quota, which leaves the patient capacity to read.
 From protocol version 10, a guest that has added little recently may continue beyond that half, so that a busy app
-cannot block the link that the patient gave her doctor. All readers from another network share one institution's quota.
+cannot block the link that the patient gave her doctor. From that version, the guest's limit also applies to every
+operation, even one that is otherwise never rejected, because a guest can relay other parties' operations and has no
+rights of its own to revoke. All readers from another network share one institution's quota.
 
 Growth that one party must add because of another's request is charged to the requester (`caused`), unless that is a
 patient. Otherwise requests could exhaust the responder's quota. Usage is summed in memory and written once per
@@ -221,6 +223,8 @@ class Meter:
 
     def _limit(self, operations: Sequence[Operation], allowance: _Allowance) -> int | None:
         """Return the usage limit of the most restricted operation, or None if none of them is ever rejected."""
+        if allowance.reserve_bytes:
+            return allowance.strict
         limit: int | None = None
         for operation in operations:
             quota_kind = self._quota_kinds_by_operation.get(operation.name, Quota.ORDINARY)

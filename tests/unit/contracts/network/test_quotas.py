@@ -6,10 +6,13 @@ import msgspec
 import pytest
 
 from consilium.appkit import plugins
+from consilium.applications.trials.contract import recruitment
+from consilium.client import carried
 from consilium.contracts.access.disclosures import (
     AttestedRelease,
     AttestReleases,
 )
+from consilium.contracts.kernel.operation import Quota
 from consilium.contracts.network import quotas, rules
 from consilium.contracts.network.allowances import ProposeAllowance
 from consilium.contracts.network.ballot import ChangeQuotas, GrantAllowance
@@ -18,6 +21,7 @@ from consilium.contracts.network.quotas import (
     Quotas,
 )
 from consilium.contracts.people import identity
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.execution import ReceiptLeaf
 from consilium.ledger.state import Overlay
 from consilium.testkit import contracts as w
@@ -217,6 +221,37 @@ def test_a_busy_app_does_not_block_another_share_link(
         read_until_refused(guest)
     assert quotas.ADDED.get(world.state, PETRA.id).bytes <= quota_bytes * 7 // 8
     world.ok(PETRA, reading)
+
+
+@pytest.mark.parametrize(
+    ("version", "quota_kind", "patients_result"),
+    [(9, Quota.ORDINARY, "quota.patient_full"), *((10, quota_kind, "ok") for quota_kind in Quota)],
+)
+def test_a_guest_cannot_use_up_the_patients_quota_by_relaying_operations(
+    world: ContractHarness,
+    monkeypatch: pytest.MonkeyPatch,
+    version: int,
+    quota_kind: Quota,
+    patients_result: str,
+) -> None:
+    switches = rules.Switches([rules.Switched(rules.SHARED, version, 0, True)], [])
+    world.state.values[rules.SWITCHES.key()] = rules.SWITCHES.encode(switches)
+    monkeypatch.setitem(world.registry._quotas, "trials.answer", quota_kind)
+    world.ok(PETRA, care.inviting(world, lasts_ms=30 * DAY_MS))
+    until_ms, invitation_id = world.time_ms + DAY_MS, some("invitation")
+    invitation = recruitment.Invitation(some("trial"), bytes(32), NORTH.id, bytes(32), bytes(32), until_ms)
+    world.state.values[recruitment.INVITATIONS.key(invitation_id)] = recruitment.INVITATIONS.encode(
+        invitation
+    )
+    codes = []
+    for number in range(120):
+        key = SigningKey(some(f"key {number}", 32))
+        answer = recruitment.Answer(invitation_id, NORTH.id, key.public, None, carried.UNSIGNED)
+        signed_answer = carried.sign(key, world.chain_id, "trials.answer", answer, not_after_ms=until_ms)
+        codes.append(world.leaf(care.GUEST, signed_answer.body).code)
+    assert (codes[0], codes[-1]) == ("ok", "quota.patient_full")
+    reading = w.asking(compartments=[w.compartment_of(PETRA)], purpose="PATRQT")
+    assert world.leaf(PETRA, reading).code == patients_result
 
 
 def test_enrolling_patients_does_not_increase_an_institutions_quota(world: ContractHarness) -> None:
