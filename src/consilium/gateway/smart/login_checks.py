@@ -38,6 +38,8 @@ PAUSED_MS: Final = 2**53
 """The due time of a login whose checks have paused."""
 OUTDATED_MS: Final = CHECK_INTERVAL_MS + 2 * RETRY_MS
 """The age of the last check at which a request waits for a new one."""
+IDLE_MS_MAX: Final = 30 * 60_000
+"""An app's login that was unchecked for longer does not continue in an outage, because its user may have left."""
 WAIT_FOR_CHECK: Final = Retry(first_s=0.02, max_s=0.5, within_s=10.0)
 """How a request waits for a check. A provider that takes longer has an outage, during which the login continues."""
 
@@ -88,7 +90,8 @@ class LoginChecks:
     async def note_use(self, grant: Grant) -> bool:
         """Resume a login's checks, and wait for one if the last is outdated.
 
-        Return whether it waited, because the caller must then read the grant again.
+        Return whether it waited, because the caller must then read the grant again. Raises Refused
+        `gateway.unreachable` if the provider does not answer for a login that was idle for long.
         """
         if not self._is_required or not grant.login:
             return False
@@ -106,6 +109,10 @@ class LoginChecks:
 
         self._checks.wake()
         if not await WAIT_FOR_CHECK.poll(is_checked):
+            if self._was_idle(grant, checked_ms):
+                raise Refused(
+                    "gateway.unreachable", "the identity provider must confirm this idle login first"
+                )
             await self._database.run(self._note_failure, grant)
         return True
 
@@ -152,6 +159,9 @@ class LoginChecks:
     async def _end(self, grant: Grant) -> None:
         await self._database.run(self._store.end, grant)
         await self._session_keys.end(grant.practitioner)
+        # The provider may have disabled the person, whose paused logins would keep a session key alive.
+        for other_grant in await self._database.query(self._store.grants_of, grant.practitioner):
+            await self._database.run(self._resume, other_grant, self._clock_ms())
 
     def _save(self, grant: Grant, token: ProviderToken, due_ms: int) -> None:
         with self._database.write() as transaction:
@@ -173,12 +183,18 @@ class LoginChecks:
         with self._database.write() as transaction:
             transaction.execute(LOGIN_CHECKS.update().where(is_paused).values(due_ms=due_ms))
 
+    def _was_idle(self, grant: Grant, checked_ms: int) -> bool:
+        return grant.client != PORTAL and self._clock_ms() > checked_ms + IDLE_MS_MAX
+
     def _note_failure(self, grant: Grant) -> None:
         """Store the time of a failed check, so that requests do not wait throughout the provider's outage."""
         is_own = LOGIN_CHECKS.c.grant_id == grant.id
         with self._database.write() as transaction:
             if (row := rows.first(transaction, LOGIN_CHECKS, is_own)) is not None:
-                token = transaction.unpack(row.value, ProviderToken)._replace(checked_ms=self._clock_ms())
+                token = transaction.unpack(row.value, ProviderToken)
+                if self._was_idle(grant, token.checked_ms):
+                    return
+                token = token._replace(checked_ms=self._clock_ms())
                 update = LOGIN_CHECKS.update().where(is_own, LOGIN_CHECKS.c.value == row.value)
                 transaction.execute(update.values(value=transaction.pack(None, token)))
 

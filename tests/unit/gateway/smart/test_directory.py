@@ -180,6 +180,18 @@ async def test_an_idle_login_continues_during_an_outage_of_the_provider(north):
     assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
 
 
+async def test_a_long_idle_login_waits_for_the_end_of_the_providers_outage(north):
+    tokens = await idle_login(north)
+    await north.forward(31 * 60)
+    refresh = {"grant_type": "refresh_token", "refresh_token": tokens["refresh_token"], "client_id": "app"}
+    north.provider.failure = (503, "unavailable")
+    async with running_checks(north):
+        assert (await north.token(**refresh))[0] == 503
+    north.provider.failure = None
+    await check_after(north, 61)
+    assert (await north.token(**refresh))[0] == 200
+
+
 async def test_an_idle_portal_login_is_still_checked(north):
     await north.exchange(await north.authorize(client_id=PORTAL), client_id=PORTAL)
     for _ in range(3):
