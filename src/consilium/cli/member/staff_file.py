@@ -34,11 +34,18 @@ INACTIVE_COLUMNS: Final = (
 """The columns in which `yes` suspends a person. A status column's name may have a prefix such as `account`."""
 _STATUS_PREFIX: Final = re.compile(r"^(?:is|account|user|employee|employment|konto)*")
 _STATUS_HINT: Final = re.compile(
-    r"a[ck]tiv(?!it)|abled|status|suspen|(?<!b)locked|blocked|lockout|delet|terminat|archiv|expir|gesperrt|austritt"
+    r"a[ck]tiv(?!it)|disab|abled|status|suspen|(?<!b)locked|blocked|lockout|delet|terminat|archiv|expir|gesperrt|austritt"
     r"|accountcontrol|accountlock|leav(?:er|ing|edate)|left|(?:end|exit|last|leave)(?:date|day)|validuntil|employed"
     r"|^(?:account|user)?state$|signinallowed|departure|separation|termdate|lastworking|contractend|validto"
+    r"|signin|provision|retire|resign|offboard|lifecycle|dismiss"
 )
 """Parts of the name of a column that may say who has left."""
+_STATUS_CELL: Final = re.compile(
+    r"disabled|(?:b|de)?locked|ina[ck]tive?|deactivated|deprovisioned|suspended|terminated|retired|resigned|offboarded"
+    r"|left|leaver|former|expired|deleted|gesperrt|deaktiviert|ausgeschieden",
+    re.IGNORECASE,
+)
+"""A cell that says that a person has left, whatever its column is called."""
 _YES_OR_NO_WORDS: Final = {
     **dict.fromkeys(("yes", "y", "true", "1", "x", "ja", "wahr"), True),
     **dict.fromkeys(("no", "n", "false", "0", "nein", "falsch"), False),
@@ -92,7 +99,15 @@ def read_spreadsheet(
     if "login" not in indexes:
         raise Refused("config.malformed", f"{path}: expected a header with the columns login, name and roles")
     unused_indexes = [index for index in range(len(table.names)) if index not in indexes.values()]
-    status_columns = _status_columns(path, {index: table.names[index] for index in unused_indexes})
+    status_columns = _status_columns(
+        path,
+        {index: table.names[index] for index in unused_indexes},
+        {
+            index
+            for index in unused_indexes
+            if any(_STATUS_CELL.fullmatch(cells[index]) for _, cells in table.rows)
+        },
+    )
     roles_by_spelling = _roles_by_spelling(titles_by_role)
     people = {}
     for line_number, cells in table.rows:
@@ -109,16 +124,22 @@ def read_spreadsheet(
     return people, [table.names[index] for index in unused_indexes if index not in status_columns]
 
 
-def _status_columns(path: Path, names_by_index: Mapping[int, str]) -> dict[int, bool]:
-    """Return for each status column whether `yes` means active. Without one, refuse a column that looks like one."""
+def _status_columns(
+    path: Path, names_by_index: Mapping[int, str], suspect_indexes: set[int]
+) -> dict[int, bool]:
+    """Return for each status column whether `yes` means active.
+
+    Refuse any other column that looks like one, unless a column `active` gives the answer.
+    """
     columns, unclear_names = {}, []
     for index, name in names_by_index.items():
         compact_name = csv_reader.column_key(name).replace("_", "")
         if (status_name := _STATUS_PREFIX.sub("", compact_name)) in (*ACTIVE_COLUMNS, *INACTIVE_COLUMNS):
             columns[index] = status_name in ACTIVE_COLUMNS
-        elif _STATUS_HINT.search(compact_name):
+        elif _STATUS_HINT.search(compact_name) or index in suspect_indexes:
             unclear_names.append(name)
-    if unclear_names and not columns:
+    has_answer = any(csv_reader.column_key(name) in ("active", "aktiv") for name in names_by_index.values())
+    if unclear_names and not has_answer:
         raise Refused(
             "config.malformed",
             f"{path}: the column {unclear_names[0][:80]!r} may say who has left, but its meaning is unknown. "

@@ -66,6 +66,7 @@ def test_any_status_column_suspends_a_person(tmp_path, header, active_cells, ina
         "State",
         "Last working day",
         "Austritt",
+        *("Disable", "Block sign in", "Deprovisioned", "Retired", "Offboarded", "Lifecycle State"),
     ],
 )
 def test_a_column_that_may_say_who_has_left_is_refused(tmp_path, header):
@@ -73,6 +74,15 @@ def test_a_column_that_may_say_who_has_left_is_refused(tmp_path, header):
         read(tmp_path, f"login,{header}\nomar,514\n".encode())
     people = [StaffEntry("omar", active=False)]
     assert read(tmp_path, f"login,active,{header}\nomar,no,514\n".encode()) == (people, [header])
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["login,Employment\nomar,terminated\n", "login,Enabled,AccountExpirationDate\nomar,True,2020-01-01\n"],
+)
+def test_a_telling_cell_or_a_second_status_is_refused(tmp_path, text):
+    with pytest.raises(Refused, match="may say who has left"):
+        read(tmp_path, text.encode())
 
 
 def test_unused_columns_are_reported(tmp_path):
