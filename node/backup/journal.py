@@ -114,6 +114,8 @@ class Shipper:
         self._caches = growing_caches(schemas)
         self._versions = journal.journaled_versions(schemas)
         self._triggers_checked_ms: int | None = None
+        self._recording_schema_version: int | None = None
+        """The last version of the database's schema that was found to have every trigger."""
         self._staff_list = StaffListCopy(database, database.folder) if FILES.name in self._tables else None
 
     def ship(self, *, always_writes_head: bool = False) -> int:
@@ -152,6 +154,11 @@ class Shipper:
                         follows_gap=position.has_gap,
                     )
         return segment_number
+
+    def is_awaited(self) -> bool:
+        """Return whether a process waits for the next round. This needs no lock."""
+        with self._database.read() as snapshot:
+            return journal.is_round_requested(snapshot)
 
     def record_caches(self) -> None:
         """Create the caches' missing triggers. Their absence is a gap for the next backup, but not for the journal."""
@@ -193,7 +200,12 @@ class Shipper:
         self._triggers_checked_ms = self._clock()
         with self._database.read() as snapshot:
             position = snapshot.execute(POSITION.select()).first()
-            if position is not None and journal.is_recording(snapshot, self._tables.values()):
+            schema_version = journal.schema_version(snapshot)
+            is_unchanged = schema_version is not None and schema_version == self._recording_schema_version
+            if position is not None and (
+                is_unchanged or journal.is_recording(snapshot, self._tables.values())
+            ):
+                self._recording_schema_version = schema_version
                 return
         last_number = max([last_segment(self._repository), position.segment if position else 0])
         with self._database.write() as transaction:

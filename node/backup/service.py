@@ -47,7 +47,9 @@ if TYPE_CHECKING:
 CREATE_PATH: Final = "/backups"
 VERIFY_PATH: Final = "/backups/verify"
 MISSING_PATH: Final = "/backups/missing"
-SHIP_EVERY_S: Final = 0.25
+POLL_EVERY_S: Final = 0.25
+SHIP_EVERY_S: Final = 1.0
+"""The interval between rounds that upload changes, unless a process waits for one (`journal.wait_until_shipped`)."""
 HEAD_EVERY_S: Final = 60.0
 STATUS_EVERY_S: Final = 5.0
 PROGRESS_EVERY_S: Final = 1.0
@@ -174,7 +176,7 @@ class BackupService:
 
     def journal_job(self) -> Periodic:
         """Declare the job that uploads the change journal to the backup target for as long as one is configured."""
-        stack, head_due_s = ExitStack(), 0.0
+        stack, head_due_s, round_due_s, last_segment = ExitStack(), 0.0, 0.0, 0
         config: Config | None = None
         shipper: Shipper | None = None
 
@@ -184,7 +186,7 @@ class BackupService:
             await asyncio.to_thread(stack.close)
 
         async def ship_changes() -> Pause | None:
-            nonlocal config, shipper, head_due_s
+            nonlocal config, shipper, head_due_s, round_due_s, last_segment
             if config is not self._config:
                 await close()
                 config, head_due_s = self._config, 0.0
@@ -199,13 +201,17 @@ class BackupService:
                 self._reconfigured.clear()
                 return Pause(0)
             began_s = monotonic_s()
-            await asyncio.to_thread(_ship, self._config, shipper, writes_head=began_s >= head_due_s)
+            if began_s < min(round_due_s, head_due_s) and not await asyncio.to_thread(shipper.is_awaited):
+                return None
+            segment = await asyncio.to_thread(_ship, self._config, shipper, writes_head=began_s >= head_due_s)
+            if segment != last_segment:  # The next round begins at the last poll of the interval.
+                last_segment, round_due_s = segment, began_s + SHIP_EVERY_S - POLL_EVERY_S / 2
             self._shipped_s = began_s
             if began_s >= head_due_s:
                 head_due_s = began_s + HEAD_EVERY_S
             return None
 
-        return Periodic("backup journal", SHIP_EVERY_S, ship_changes, wait_first=False, clean_up=close)
+        return Periodic("backup journal", POLL_EVERY_S, ship_changes, wait_first=False, clean_up=close)
 
     def _open_shipper(self, config: Config, stack: ExitStack) -> Shipper:
         from consilium.node.backup.journal import Shipper
@@ -357,11 +363,11 @@ class _ProgressThrottle:
         self._cpu_s = thread_cpu_s()
 
 
-def _ship(config: Config, shipper: Shipper, *, writes_head: bool) -> None:
+def _ship(config: Config, shipper: Shipper, *, writes_head: bool) -> int:
     from consilium.node.backup.workspace import journal_lock
 
     with journal_lock(config):
-        shipper.ship(always_writes_head=writes_head)
+        return shipper.ship(always_writes_head=writes_head)
 
 
 def _version_of(path: Path) -> int | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,6 +16,7 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database.schema import StoreSchema, Unowned
+from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
 if TYPE_CHECKING:
@@ -47,19 +49,23 @@ must report that changes went unrecorded.
 """
 
 SHIPPED_TIMEOUT_S: Final = 5.0
+_ROUND_REQUEST: Final = {"source": "round request", "row_key": "", "revision": 1}
+"""A change that names no table. It asks the node to ship now, and the node deletes it like any other change."""
+_IS_ROUND_REQUESTED: Final = CHANGES.select().where(CHANGES.c.source == _ROUND_REQUEST["source"])
 _EVENTS: Final = ("insert", "update", "delete")
 
 
 async def wait_until_shipped(database: DatabasePort, timeout_s: float = SHIPPED_TIMEOUT_S) -> bool:
     """Wait until the backup target has every change committed so far, and return False if that takes too long.
 
-    Call it before acknowledging a change that a restore must never undo. Without backups, it returns True immediately.
+    Call it before acknowledging a change that a restore must never undo. The node then ships without its usual pause.
+    Without backups, it returns True immediately.
     """
-    first_round = await database.run(_pending_round, database)
+    first_round = await database.run(_request_round, database)
     if first_round is None:
         return True
     async for _ in Retry(first_s=0.05, max_s=0.25, within_s=timeout_s).schedule():
-        current_round = await database.run(_pending_round, database)
+        current_round = await database.run(_request_round, database)
         if (
             current_round is None or current_round > first_round + 1
         ):  # The first round may have begun before the change.
@@ -67,17 +73,44 @@ async def wait_until_shipped(database: DatabasePort, timeout_s: float = SHIPPED_
     return False
 
 
-def _pending_round(database: DatabasePort) -> int | None:
+def _request_round(database: DatabasePort) -> int | None:
+    """Ask the node to ship the waiting changes, and return `_pending_round`."""
+    database.prepare(SCHEMA)
+    with database.read() as transaction:
+        pending_round = _pending_round(transaction)
+        if pending_round is None or is_round_requested(transaction):
+            return pending_round
+    # If the database refuses the request, the node still ships within a second.
+    with suppress(Refused), database.write() as transaction:
+        if _pending_round(transaction) is not None:
+            transaction.insert_new(CHANGES, _ROUND_REQUEST)
+    return pending_round
+
+
+def _pending_round(transaction: BaseTransaction) -> int | None:
     """Return how many times the node has finished shipping all changes to the backup target, or None if no change is
     waiting to be shipped.
     """
-    database.prepare(SCHEMA)
-    with database.read() as transaction:
-        position = transaction.execute(POSITION.select()).first()
-        if position is None:
-            return None
-        is_waiting = position.has_gap or transaction.execute(CHANGES.select().limit(1)).first() is not None
-        return int(position.rounds) if is_waiting or not _triggers(transaction) else None
+    position = transaction.execute(POSITION.select()).first()
+    if position is None:
+        return None
+    is_waiting = position.has_gap or transaction.execute(CHANGES.select().limit(1)).first() is not None
+    return int(position.rounds) if is_waiting or not _triggers(transaction) else None
+
+
+def is_round_requested(transaction: BaseTransaction) -> bool:
+    """Return whether a caller of `wait_until_shipped` waits for the next round."""
+    return transaction.execute(_IS_ROUND_REQUESTED).first() is not None
+
+
+def schema_version(transaction: BaseTransaction) -> int | None:
+    """Return a number that changes with every table and trigger, or None on PostgreSQL, which has no such number."""
+    connection = transaction.connection
+    return (
+        int(connection.exec_driver_sql("PRAGMA schema_version").scalar_one())
+        if _is_sqlite(connection)
+        else None
+    )
 
 
 def journaled_tables(schemas: Iterable[StoreSchema]) -> dict[str, sa.Table]:

@@ -13,8 +13,8 @@ from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
 
 REPAIR_TIMEOUT: Final = ("--timeout", "600")
-SHIPPING_S: Final = 0.6
-"""A restore may lose the last changes, because the node ships its journal about four times a second."""
+SHIPPING_S: Final = 1.4
+"""A restore may lose the last changes, because the node ships its journal once a second."""
 
 
 class Backups(dict[str, int]):

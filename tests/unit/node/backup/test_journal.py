@@ -193,3 +193,42 @@ async def test_the_journals_job_opens_its_target_again_after_a_failure(instituti
     assert job.last_success_ms is not None
     assert shippers[0] is not shippers[1]
     assert failing_parts.status() == []
+
+
+async def test_the_journal_ships_once_in_each_interval_unless_a_process_waits(institution, monkeypatch):
+    monkeypatch.setattr(service, "SHIP_EVERY_S", 3_600)
+    institution.back_up()
+    database = institution.database
+    job = service.BackupService(institution.config, institution.stores, lambda: database).journal_job()
+
+    def waiting_sources():
+        with database.read() as transaction:
+            return sorted(marker.source for marker in transaction.execute(journal.CHANGES.select()))
+
+    try:
+        institution.insert("clients", name="first", edition=1)
+        await job.work()
+        assert waiting_sources() == []
+        institution.insert("clients", name="second", edition=1)
+        await job.work()
+        assert waiting_sources() == [institution.table("clients").name]
+        assert not await journal.journal.wait_until_shipped(database, 0)
+        await job.work()
+        assert waiting_sources() == []
+    finally:
+        await job.clean_up()
+    assert institution.lose_and_restore()["journal"]["gaps"] == []
+    assert len(institution.rows("clients")) == 2
+
+
+def test_a_running_shipper_notices_a_dropped_trigger_in_its_next_round(institution):
+    institution.back_up()
+    with open_repository(institution.config) as repository:
+        shipper = journal.Shipper(
+            repository, institution.database, institution.schemas, lambda: institution.now_ms
+        )
+        shipper.ship(always_writes_head=True)
+        with institution.database.write() as transaction:
+            journal.journal.drop_triggers(transaction, [institution.table("clients")])
+        shipper.ship(always_writes_head=True)
+    assert institution.lose_and_restore()["journal"]["gaps"] != []
