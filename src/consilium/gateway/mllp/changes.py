@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import secrets
 import uuid
-from collections.abc import Set
+from collections.abc import Callable, Set
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Final
@@ -65,6 +65,10 @@ class MessageEffects:
     retracted: list[str] = field(default_factory=list)
 
 
+class ReferenceRetracted(Exception):
+    """A conversion has assumed that none of its references was retracted, but one was."""
+
+
 class MessageConverter:
     """Converts one institution's messages to record changes. Methods block on disk I/O."""
 
@@ -73,13 +77,21 @@ class MessageConverter:
         self._active_records = active_records
 
     def convert(
-        self, message: ParsedMessage, raw: bytes, now_ms: int, account: bytes | None = None
+        self,
+        message: ParsedMessage,
+        raw: bytes,
+        now_ms: int,
+        account: bytes | None = None,
+        *,
+        expects_retracted: bool = True,
     ) -> MessageEffects:
         """Return the effects of one patient's part of a message, whose original is `raw`.
 
-        If a reviewer has chosen an `account`, the PID segment is ignored.
+        If a reviewer has chosen an `account`, the PID segment is ignored. Without `expects_retracted`, all references
+        are looked up together at the end, instead of one by one.
 
         Raises:
+            ReferenceRetracted: if that lookup finds one. Parse the message again, because a conversion changes it.
             Refused: `bundle.*`, `mllp.nobodys` or `database.*`.
         """
         if account is None:
@@ -88,9 +100,19 @@ class MessageConverter:
             effects = MessageEffects(
                 Change(f"Patient/{account.hex()}", None), submits_patient=False, traits=None
             )
-        _Message(message, effects.patient.reference, self._record_ids, self._active_records, now_ms).read(
-            raw, effects
-        )
+        unchecked_references: set[str] = set()
+
+        def is_retracted(reference: str) -> bool:
+            if expects_retracted:
+                return self._active_records.has_retracted([reference])
+            unchecked_references.add(reference)
+            return False
+
+        _Message(
+            message, effects.patient.reference, self._record_ids, self._active_records, is_retracted, now_ms
+        ).read(raw, effects)
+        if self._active_records.has_retracted(unchecked_references):
+            raise ReferenceRetracted
         return effects
 
     def _patient(self, message: ParsedMessage, now_ms: int) -> MessageEffects:
@@ -153,8 +175,10 @@ class _Message:
         patient_reference: str,
         record_ids: RecordIds,
         active_records: ActiveRecordStore,
+        is_retracted: Callable[[str], bool],
         now_ms: int,
     ) -> None:
+        self._is_retracted = is_retracted
         self._message = message
         self._patient_reference = patient_reference
         self._record_ids = record_ids
@@ -280,9 +304,7 @@ class _Message:
             "",
             *resource_key.name,
         ]
-        while self._active_records.is_retracted(
-            reference := self._record_ids.name(resource_type, *key_parts)
-        ):
+        while self._is_retracted(reference := self._record_ids.name(resource_type, *key_parts)):
             key_parts.append(_AGAIN)
         return reference
 
@@ -349,7 +371,7 @@ class _Message:
         """
         key_parts = sorted(active_references) or sorted("\n".join(topic) for topic in topics)
         key_parts += [f"{group_status.group} {group_status.status}" for group_status in version.statuses]
-        while self._active_records.is_retracted(
+        while self._is_retracted(
             reference := self._record_ids.original(self._patient_reference, self._message.kind, *key_parts)
         ):
             key_parts.append(_AGAIN)

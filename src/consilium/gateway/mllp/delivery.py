@@ -9,11 +9,10 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from consilium.database import TRANSIENT
-from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
+from consilium.gateway.mllp.changes import MessageConverter, MessageEffects, ReferenceRetracted
 from consilium.gateway.mllp.findings import MessageFindings
 from consilium.gateway.mllp.header import Header
-from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
+from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore, BatchUpdate
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds
 from consilium.ingest import denials
 from consilium.ingest.consent.choices import is_denial
@@ -23,6 +22,7 @@ from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.api import (
     AcceptedBatch,
     Change,
+    Companion,
     IngestionBatch,
     IngestionQueue,
     QueuedBatchStatus,
@@ -91,6 +91,20 @@ class MessageDelivery:
         self, message: Message, header: Header, received_ms: int, replay: Replay | None = None
     ) -> DeliveryResult:
         """Queue a message's changes. Raises Refused if the message is invalid or cannot be stored."""
+        try:
+            return await self._deliver(message, header, received_ms, replay, expects_retracted=False)
+        except ReferenceRetracted:  # Few messages repeat a retracted item, and nothing has been stored yet.
+            return await self._deliver(message, header, received_ms, replay, expects_retracted=True)
+
+    async def _deliver(
+        self,
+        message: Message,
+        header: Header,
+        received_ms: int,
+        replay: Replay | None,
+        *,
+        expects_retracted: bool,
+    ) -> DeliveryResult:
         key, delivery_result = message_key(message, header), DeliveryResult()
         size_bytes = sum(map(len, message.segments))
         parsed = await compute(lambda: read(message, "utf-8", senders=self._senders), size_bytes)
@@ -110,7 +124,13 @@ class MessageDelivery:
             )
             effects = await run_conversion(
                 lambda: [
-                    self._converter.convert(part, part.original(message), received_ms, account)
+                    self._converter.convert(
+                        part,
+                        part.original(message),
+                        received_ms,
+                        account,
+                        expects_retracted=expects_retracted,
+                    )
                     for part in parts
                 ]
             )
@@ -191,44 +211,38 @@ class MessageDelivery:
                 had_patient = len(earlier_batch.records) > len(effects.changes)
                 await self._submit(idempotency_key, replace(effects, submits_patient=had_patient), choice)
             return [earlier_batch]
-        added_records = await self._active_records.database.write_grouped(
-            self._active_records.begin, idempotency_key, effects.activated, effects.retracted
+        store, patient_reference = self._active_records, effects.patient.reference
+        update = BatchUpdate(
+            idempotency_key, effects.activated, effects.retracted, patient_reference, effects.traits
         )
-        try:
-            batches = await self._submit(idempotency_key, effects, choice)
-        except Refused as refusal:
-            if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
-                await self._active_records.database.write_grouped(
-                    self._active_records.undo, idempotency_key, added_records
-                )
-            raise
-        await self._active_records.database.write_grouped(
-            self._active_records.finish, idempotency_key, effects.patient.reference, effects.traits
-        )
+        companion = Companion(store.apply, update, needs_records=False)
+        batches = await self._submit(idempotency_key, effects, choice, companion)
+        if not any(batch.has_companion for batch in batches):
+            await store.database.write_grouped(store.apply, [update])
+        if not update.is_finished:
+            await store.database.write_grouped(
+                store.finish, idempotency_key, patient_reference, effects.traits
+            )
         return batches
 
     async def _submit(
-        self, idempotency_key: bytes, effects: MessageEffects, choice: OperatorChoice | None
+        self,
+        idempotency_key: bytes,
+        effects: MessageEffects,
+        choice: OperatorChoice | None,
+        companion: Companion | None = None,
     ) -> list[AcceptedBatch]:
         changes = (effects.patient, *effects.changes) if effects.submits_patient else tuple(effects.changes)
+        if not changes:
+            return []
+        batch = IngestionBatch(idempotency_key, SOURCE, changes, choice=choice, companion=companion)
         try:
-            return (
-                [
-                    await self._ingestion_queue.take(
-                        IngestionBatch(idempotency_key, SOURCE, changes, choice=choice)
-                    )
-                ]
-                if changes
-                else []
-            )
+            return [await self._ingestion_queue.take(batch)]
         except Refused as refusal:
             if refusal.code != _UNKNOWN or effects.submits_patient or effects.patient.resource is None:
                 raise
-            return [
-                await self._ingestion_queue.take(
-                    IngestionBatch(idempotency_key, SOURCE, (effects.patient, *changes))
-                )
-            ]
+            batch = replace(batch, changes=(effects.patient, *changes), choice=None)
+            return [await self._ingestion_queue.take(batch)]
 
 
 def message_key(message: Message, header: Header) -> bytes:

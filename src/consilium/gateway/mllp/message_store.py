@@ -6,7 +6,9 @@ must remember each topic's records.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
@@ -19,15 +21,17 @@ from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import batch_key
 from consilium.ingest.queue.tables import NAMES
 from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ledger.errors import Refused
 
 SOURCE: Final = "hl7v2"
 """All senders share one source name, because a hospital's systems refer to the same patients."""
+REFERENCES_PER_QUERY: Final = 500
 
 _LOOKUP_KEY: Final = sa.bindparam("of", type_=sa.LargeBinary)
 _REFERENCES: Final = sa.select(ACTIVE.c.reference).where(ACTIVE.c.topic == _LOOKUP_KEY)
 _TRAITS: Final = sa.select(DEMOGRAPHICS.c.traits).where(DEMOGRAPHICS.c.mark == _LOOKUP_KEY)
 _UNOWNED_TRAITS: Final = _TRAITS.where(DEMOGRAPHICS.c.patient.is_(None))
-_IS_RETRACTED: Final = RETRACTED.select().where(RETRACTED.c.mark == _LOOKUP_KEY)
+_RETRACTED_AMONG: Final = RETRACTED.select().where(RETRACTED.c.mark.in_(sa.bindparam("of", expanding=True)))
 _OWNER: Final = sa.select(NAMES.c.patient).where(NAMES.c.mark == _LOOKUP_KEY)
 _RETRACTIONS: Final = sa.select(RETRACTING.c.mark).where(RETRACTING.c.batch == _LOOKUP_KEY)
 _ASSIGN_PATIENTS: Final = (
@@ -45,6 +49,21 @@ class TopicRecord(NamedTuple):
 
     topic: bytes
     reference: str
+
+
+@dataclass(slots=True)
+class BatchUpdate:
+    """What a batch changes in the store. `ActiveRecordStore.apply` sets `is_finished`.
+
+    `patient_reference` is the reference of the message's patient, and `traits` are their demographics if these changed.
+    """
+
+    idempotency_key: bytes
+    new_records: Sequence[TopicRecord]
+    retracted_references: Sequence[str]
+    patient_reference: str
+    traits: Traits | None
+    is_finished: bool = False
 
 
 class ActiveRecordStore:
@@ -86,11 +105,24 @@ class ActiveRecordStore:
             if known_person.traits is not None
         ]
 
+    def apply(self, updates: Sequence[BatchUpdate]) -> None:
+        """Store the updates of batches that the queue accepts, in the queue's own transaction if it has one.
+
+        One patient's error must not fail the other batches of that transaction. Her update stays unfinished instead,
+        and its caller gets the error from `finish`.
+        """
+        with self.database.write():
+            for update in updates:
+                self.begin(update.idempotency_key, update.new_records, update.retracted_references)
+                with suppress(Refused):
+                    self.finish(update.idempotency_key, update.patient_reference, update.traits)
+                    update.is_finished = True
+
     def begin(
         self, idempotency_key: bytes, new_records: Iterable[TopicRecord], retracted_references: Iterable[str]
-    ) -> list[TopicRecord]:
-        """Durably store a batch's new records and pending retractions, and return the records that were added."""
-        hashed_batch_key, added_records = batch_key(self.database, idempotency_key), []
+    ) -> None:
+        """Store a batch's new records and pending retractions."""
+        hashed_batch_key = batch_key(self.database, idempotency_key)
         with self.database.write() as transaction:
             transaction.insert_new(
                 RETRACTING,
@@ -99,29 +131,18 @@ class ActiveRecordStore:
                     for reference in retracted_references
                 ],
             )
-            for record in new_records:
-                row = {
-                    "topic": record.topic,
-                    "mark": self.hash_reference(record.reference),
-                    "pending_batch": hashed_batch_key,
-                }
-                if transaction.insert_new(
-                    ACTIVE, row | {"reference": transaction.encrypt(None, record.reference.encode())}
-                ):
-                    added_records.append(record)
-        return added_records
-
-    def undo(self, idempotency_key: bytes, added_records: Iterable[TopicRecord]) -> None:
-        """Discard a batch's new records and pending retractions after the ingestion queue rejected the batch."""
-        with self.database.write() as transaction:
-            hashed_batch_key = batch_key(self.database, idempotency_key)
-            transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == hashed_batch_key))
-            for topic, reference in added_records:
-                transaction.execute(
-                    ACTIVE.delete().where(
-                        ACTIVE.c.topic == topic, ACTIVE.c.mark == self.hash_reference(reference)
-                    )
-                )
+            transaction.insert_new(
+                ACTIVE,
+                [
+                    {
+                        "topic": record.topic,
+                        "mark": self.hash_reference(record.reference),
+                        "pending_batch": hashed_batch_key,
+                        "reference": transaction.encrypt(None, record.reference.encode()),
+                    }
+                    for record in new_records
+                ],
+            )
 
     def finish(
         self, idempotency_key: bytes, patient_reference: str = "", traits: Traits | None = None
@@ -149,11 +170,15 @@ class ActiveRecordStore:
             if traits is not None:
                 self.save_traits(patient_reference, traits)
 
-    def is_retracted(self, reference: str) -> bool:
-        """Return whether a reference was retracted. It is never reused, because its record may have been erased."""
+    def has_retracted(self, references: Collection[str]) -> bool:
+        """Return whether any reference was retracted. It is never reused, because its record may have been erased."""
+        marks = [self.hash_reference(reference) for reference in references]
         with self.database.read() as transaction:
-            return (
-                transaction.execute(_IS_RETRACTED, {"of": self.hash_reference(reference)}).first() is not None
+            return any(
+                transaction.execute(
+                    _RETRACTED_AMONG, {"of": marks[start : start + REFERENCES_PER_QUERY]}
+                ).first()
+                for start in range(0, len(marks), REFERENCES_PER_QUERY)
             )
 
     def save_traits(self, reference: str, traits: Traits) -> None:

@@ -50,10 +50,15 @@ class Change:
 
 
 class Companion(NamedTuple):
-    """A source's own data that can share its batch's commit. `save` blocks, and stores several batches' values."""
+    """A source's own data that can share its batch's commit. `save` blocks, and stores several batches' values.
+
+    If `needs_records` is set, the data is stored only with a batch's first attempt, and only if each change becomes a
+    record.
+    """
 
     save: Callable[[Sequence[Any]], None]
     value: Any
+    needs_records: bool = True
 
 
 class RetrySeed(NamedTuple):
@@ -76,7 +81,7 @@ class IngestionBatch:
         recorder: The recording practitioner's session, or None if the institution records.
         choice: A person's decision about whose records these are, which applies to the batch's Patient resources.
         is_retry: Whether the changes are held in the review queue. Their item is closed once they are recorded.
-        companion: Data to store atomically with a new batch, provided that each change becomes a record.
+        companion: Data to store atomically with the batch, unless the queue already has it.
         retry_seed: A seed to keep until the batch's first patient is erased.
         writer: The staff member who wrote changes that come from the review queue. The institution signs them.
     """

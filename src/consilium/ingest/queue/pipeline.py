@@ -218,7 +218,13 @@ class IngestionPipeline:
         row = row or await self._splitter.split(
             replace(batch, is_retry=batch.is_retry or known_state is not None)
         )
-        companion = batch.companion if known_state is None and all(row.records) else None
+        companion = batch.companion
+        if (
+            companion is not None
+            and companion.needs_records
+            and not (known_state is None and all(row.records))
+        ):
+            companion = None
         if (state := await self._store_batcher.call((row, companion))) is None:
             raise Refused("erasure.erased", "the patient has been erased")
         patients = tuple(patient.identity for patient in row.patients)

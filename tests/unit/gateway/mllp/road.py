@@ -19,6 +19,7 @@ class FakeRoad:
     async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         if self.refusal is not None:
             raise self.refusal
+        has_companion = False
         if delivery.key not in self.deliveries:
             whose = {one.reference for one in delivery.changes if one.reference.startswith("Patient/")}
             for one in delivery.changes:
@@ -29,10 +30,12 @@ class FakeRoad:
                 known = self.records.get(one.reference, value)
                 if len({known.get("birthDate"), value.get("birthDate")} - {None}) > 1:
                     raise Refused("bundle.person_differs", "Patient.birthDate")
+            if has_companion := delivery.companion is not None:
+                delivery.companion.save([delivery.companion.value])
             self.deliveries[delivery.key] = delivery
             for one in delivery.changes:
                 self._change(one)
-        return AcceptedBatch(delivery.key, tuple(None for _ in delivery.changes))
+        return AcceptedBatch(delivery.key, tuple(None for _ in delivery.changes), has_companion=has_companion)
 
     async def status(self, key: bytes) -> AcceptedBatch | None:
         return AcceptedBatch(key, ()) if key in self.deliveries else None

@@ -47,7 +47,7 @@ async def test_a_result_can_be_sent_again_after_a_crash_during_its_retraction(de
     wrong = result(number=2).replace("|||F", "|||W")
     await desk.send(result())
     with monkeypatch.context() as killed:
-        killed.setattr(desk.standing, "finish", lambda *_: 1 / 0)  # once the road has it
+        killed.setattr(desk.standing, "finish", lambda *_: 1 / 0)  # inside the queue's transaction
         with pytest.raises(ZeroDivisionError):
             await desk.answer(wrong)
     await desk.send(wrong, result(number=3))
