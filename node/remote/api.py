@@ -49,6 +49,7 @@ FOR_PATIENTS: Final = ("patients.data", "readings.lines", "staff.names")
 FOR_OTHER_MEMBERS: Final = (*FOR_PATIENTS, "disclosures.log", "staff.access")
 """The methods that an encrypted call may use."""
 VERIFIED: Final = (
+    "node.tip",
     *("rpc.discover", "node.genesis", "node.status", "state.get", "state.packed", "documents.list"),
     *("events.list", "events.packed", "events.subscribe", "events.unsubscribe", "identity.resolve"),
     *("transaction.submit", "transaction.commit", "transaction.wait", "transaction.get"),
@@ -96,6 +97,10 @@ class RemoteApi:
         with self._services_lock:
             self._services = self._services or self._open_services()
             return self._services
+
+    def tip_status(self) -> dict[str, Any]:
+        """See `NodeApi.tip_status`. A remote member's whole status costs as little."""
+        return self.status()
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`. The height and the time come from the newest verified header."""

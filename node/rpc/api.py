@@ -220,6 +220,10 @@ class NodeApi(Protocol):
         """
         ...
 
+    def tip_status(self) -> dict[str, Any]:
+        """Return the parts of `status` that describe the newest block, and its section `recovery`."""
+        ...
+
     def healthy(self) -> tuple[bool, str]:
         """Return whether the node is serving and following the chain, with the reason if not, or any warning."""
         ...

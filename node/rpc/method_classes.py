@@ -9,7 +9,7 @@ from consilium.appkit.policy.operations import OperationClass
 
 _METHODS_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
     OperationClass.PUBLIC: (
-        *("rpc.discover", "node.status", "node.history", "node.genesis", "node.newest"),
+        *("rpc.discover", "node.status", "node.tip", "node.history", "node.genesis", "node.newest"),
         *("documents.list", "institutions.list", "patients.key", "staff.access", "staff.programmes"),
     ),
     OperationClass.LEDGER: (

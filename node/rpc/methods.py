@@ -103,6 +103,10 @@ async def status(context: Context, _: Empty) -> Any:
     return context.api.status()
 
 
+async def tip(context: Context, _: Empty) -> Any:
+    return context.api.tip_status()
+
+
 async def history(context: Context, params: HistoryParams) -> Any:
     return {"points": await context.api.history(params.since_ms)}
 
@@ -343,6 +347,7 @@ def _settled(outcome: SubmitOutcome) -> values.SettledValue:
 _ROWS: Final = (
     Method("rpc.discover", "List the methods with the JSON schema of their parameters.", Empty, discover),
     Method("node.status", "Return the node's identity, height and health.", Empty, status),
+    Method("node.tip", "Return the height and time of the node's newest block.", Empty, tip),
     Method("node.history", "Return the node's lag and replication over time.", HistoryParams, history),
     Method("node.genesis", "Return the network's genesis document and chain id.", Empty, genesis),
     Method(

@@ -127,6 +127,17 @@ class Status(TypedDict):
     reason: str
 
 
+class Tip(TypedDict):
+    """The node's newest block. The result also has the section `recovery` of the node's status."""
+
+    height: int
+    tip_hash: Hex32
+    tip_time_ms: int
+    certified_height: int
+    tip_is_empty: bool
+    outage_since_ms: int | None
+
+
 class HistoryPoint(TypedDict):
     """The worst values of a few samples. `lags` is by validator key, and null means disconnected."""
 
@@ -217,6 +228,7 @@ _METHODS_BY_RESULT: Final[Mapping[Any, tuple[str, ...]]] = {
     ),
     MethodList: ("rpc.discover",),
     Status: ("node.status",),
+    Tip: ("node.tip",),
     History: ("node.history",),
     BlockHeight: ("block.find",),
     DidResolution: ("identity.resolve",),

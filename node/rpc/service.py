@@ -315,6 +315,10 @@ class Service:
         """See `NodeApi.status`."""
         return self._status.status()
 
+    def tip_status(self) -> dict[str, Any]:
+        """See `NodeApi.tip_status`."""
+        return self._status.tip_status()
+
     def healthy(self) -> tuple[bool, str]:
         """Return whether the node is serving and following the chain. See `NodeApi.healthy`."""
         return self._status.healthy()

@@ -101,7 +101,7 @@ class NodeStatus:
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""
-        tip, peers, section_values = self.executor.store.tip, self.mesh.peers(), self._sections()
+        peers, section_values = self.mesh.peers(), self._sections()
         healthy, reason = self._health(section_values)
         return {
             "node_id": self.node.key.hex(),
@@ -111,12 +111,7 @@ class NodeStatus:
             "network": self.node.genesis.network,
             "chain_id": self.node.genesis.chain_id.hex(),
             "version": self.version,
-            "height": tip.height,
-            "tip_hash": tip.block_hash.hex(),
-            "tip_time_ms": tip.time_ms,
-            "certified_height": max(0, tip.height - 1),
-            "tip_is_empty": tip.receipts_root == EMPTY_ROOT,
-            "outage_since_ms": tip.time_ms if self.is_cut_off() or self._is_far_behind() else None,
+            **self._newest_block(),
             "view": attempt(self.replica.view),
             "phase": self.replica.phase.value,
             "primary": self.replica.primary.hex(),
@@ -133,6 +128,21 @@ class NodeStatus:
             "uptime_s": int(monotonic_s() - self.started_s),
             "healthy": healthy,
             "reason": reason,
+        }
+
+    def tip_status(self) -> dict[str, Any]:
+        """See `NodeApi.tip_status`."""
+        return {**self._newest_block(), "recovery": _section_or_error(self.sections.get("recovery", dict))}
+
+    def _newest_block(self) -> dict[str, Any]:
+        tip = self.executor.store.tip
+        return {
+            "height": tip.height,
+            "tip_hash": tip.block_hash.hex(),
+            "tip_time_ms": tip.time_ms,
+            "certified_height": max(0, tip.height - 1),
+            "tip_is_empty": tip.receipts_root == EMPTY_ROOT,
+            "outage_since_ms": tip.time_ms if self.is_cut_off() or self._is_far_behind() else None,
         }
 
     def _is_far_behind(self) -> bool:

@@ -417,6 +417,7 @@ class Samples:
         institution, record = hospital.identity.hex(), ids["provenance"].removeprefix("ledger-")
         state_key = IDENTITIES.key(bytes.fromhex(ids["patient"])).hex()
         without_parameters = """
+            node.tip
             rpc.discover node.status node.history node.genesis institutions.list staff.unassigned emergency.alarms
             patients.key gateway.clients gateway.staff staff.programmes chain.peers chain.mempool
         """

@@ -18,6 +18,7 @@ OWN_TRANSACTIONS = (
 )
 """These also get requests that the insurer has signed: for each patient's compartments, accounting and log."""
 BY_SCHEMA = (
+    "node.tip",
     *("rpc.discover", "node.status", "node.genesis", "node.newest", "documents.list", "institutions.list"),
     *("events.unsubscribe", "events.packed", "state.packed", "acts.carry", "staff.names", "summary.deposit"),
     *("custodian.deposit", "custodian.conditions", "custodian.piece", "readings.lines", "disclosures.log"),

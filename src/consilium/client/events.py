@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
+from weakref import WeakValueDictionary
 
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.rpc.own_writes import BEHIND
@@ -75,7 +77,7 @@ async def fork_since(rpc: RpcClient, generation: int) -> Bookmark | None:
     """Return the position after which events may have been discarded by recoveries later than `generation`. Return None
     if there was no such recovery.
     """
-    recoveries = ((await rpc.status()).get("recovery") or {}).get("lost_after", ())
+    recoveries = ((await rpc.tip_status()).get("recovery") or {}).get("lost_after", ())
     newer_recoveries = [recovery for recovery in recoveries if recovery["generation"] > generation]
     if not newer_recoveries:
         return None
@@ -159,7 +161,7 @@ class EventCursor:
             async for event in events:
                 if event.cursor.height > visible_height:
                     visible_height = event.cursor.height
-                    await wait_until_visible(self._rpc, height=visible_height)
+                    await _wait_together(self._rpc, visible_height)
                 yield event
                 await self._advance(event.cursor)
 
@@ -201,11 +203,32 @@ async def wait_until_visible(
         raise Refused(BEHIND, f"block {height} was not certified within {timeout_s:g} s") from None
 
 
+_block_waits: Final[WeakValueDictionary[tuple[int, int], _BlockWait]] = WeakValueDictionary()
+"""The waits in progress, by the id of the client and the height."""
+
+
+@dataclass
+class _BlockWait:
+    """The state that the waiters for one block share. It ends with the last of them."""
+
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    is_over: bool = False
+
+
+async def _wait_together(rpc: RpcClient, height: int) -> None:
+    """Wait as `wait_until_visible` does. A client's followers learn of a block together, so only one asks."""
+    wait = _block_waits.setdefault((id(rpc), height), _BlockWait())
+    async with wait.lock:
+        if not wait.is_over:
+            await wait_until_visible(rpc, height=height)
+            wait.is_over = outage_since_ms() is None  # Without a quorum, the block may not be certified.
+
+
 async def _last_changed_height(rpc: RpcClient) -> int:
     """Return the height that must be certified for state to be current. An empty block changes nothing, and an idle
     network certifies it only with the next heartbeat."""
-    status = await rpc.status()
-    tip_height, is_empty = int(status["height"]), status.get("tip_is_empty")
+    tip = await rpc.tip_status()
+    tip_height, is_empty = int(tip["height"]), tip.get("tip_is_empty")
     if is_empty is None or not tip_height:  # Earlier releases lack the field, and genesis has no receipts.
         is_empty = not (await rpc.block(tip_height)).transactions
     return tip_height - 1 if is_empty else tip_height

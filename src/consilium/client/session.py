@@ -178,7 +178,7 @@ class Session:
         Returns:
             The block time, in milliseconds since 1970.
         """
-        return max(int((await self.rpc.status())["tip_time_ms"]), self._last_write_ms)
+        return max(int((await self.rpc.tip_status())["tip_time_ms"]), self._last_write_ms)
 
     async def submit(
         self,

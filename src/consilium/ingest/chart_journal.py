@@ -182,8 +182,10 @@ class ChartJournal:
             return
         if job.run is not None:
             await job.run.keep_same(changes.same)
-        await self._classifier.note(job.bundle, job.patient, prepared)
-        await self._classifier.note_served_ids(job.patient, changes)
+        await asyncio.gather(  # Concurrent writes share one commit.
+            self._classifier.note(job.bundle, job.patient, prepared),
+            self._classifier.note_served_ids(job.patient, changes),
+        )
 
     async def note_care(self, patient: bytes, changes: DeduplicationResult, creator: bytes = b"") -> None:
         """Durably store what the changes say about the patient's care and death."""

@@ -273,6 +273,7 @@ class Intake:
         table: The classification table. Defaults to the network's.
         recorder: The session of a practitioner who signs the records on the institution's behalf.
         class_map_cache: A cache of patients whose accounts are already set up, for long-running importers.
+        checked_accounts: The cached patients whose basis and protection need no new check. The default is all of them.
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
         issued: A cache of the Part 2 credentials on the ledger.
         lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
@@ -293,6 +294,7 @@ class Intake:
         table: Table | None = None,
         recorder: Session | None = None,
         class_map_cache: dict[bytes, ClassMap] | None = None,
+        checked_accounts: set[bytes] | None = None,
         reconciled: dict[bytes, Cursor] | None = None,
         issued: IssuedCredentials | None = None,
         lease: Callable[[bytes], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
@@ -301,6 +303,7 @@ class Intake:
         self._genesis = genesis
         self._session = Session(rpc, genesis, institution)
         self._class_map_cache = class_map_cache
+        self._checked_accounts = checked_accounts
         self._lease = lease
         self._vaults = tuple(vaults)
         self._accounts = accounts
@@ -717,8 +720,11 @@ class Intake:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category
         map.
         """
-        if self._class_map_cache is not None and patient_wallet.identity in self._class_map_cache:
-            return self._class_map_cache[patient_wallet.identity]
+        if (class_map := (self._class_map_cache or {}).get(patient_wallet.identity)) is not None:
+            if self._checked_accounts is not None and patient_wallet.identity not in self._checked_accounts:
+                await self._protect(patient_wallet)
+                await self._invite(patient_wallet)
+            return class_map
         if is_queued and await self._is_served(patient_wallet.identity):
             await representation.entrust(
                 Session(self._rpc, self._genesis, patient_wallet), self._session.identity
@@ -727,11 +733,17 @@ class Intake:
             patient_wallet = await self._admit(patient_wallet, file, key)
         await self._protect(patient_wallet)
         await self._renew_erased_keys(patient_wallet, key)
-        await writing.invite(Session(self._rpc, self._genesis, patient_wallet), self._session.identity)
+        await self._invite(patient_wallet)
         class_map = await recording.class_map_from(self._session, patient_wallet)
         if self._class_map_cache is not None:
             self._class_map_cache[patient_wallet.identity] = class_map
         return class_map
+
+    async def _invite(self, patient_wallet: Wallet) -> None:
+        """Give this institution a basis to record for the patient, unless it has one."""
+        await writing.invite(Session(self._rpc, self._genesis, patient_wallet), self._session.identity)
+        if self._checked_accounts is not None:
+            self._checked_accounts.add(patient_wallet.identity)
 
     async def _renew_erased_keys(self, patient_wallet: Wallet, key: PatientKey) -> None:
         """Give each erased category its next key. If the ledger refuses that, only those categories wait."""

@@ -91,7 +91,7 @@ async def submit_pending(session: Session, database: Database, account: bytes) -
 def queued_restrictions_job(session: Session, database: Database) -> WorkQueue[PendingRestriction]:
     """Return the job that applies the queued denials. This blocks."""
     prepare(database)
-    quorum = Quorum(session.rpc.status)
+    quorum = Quorum(session.rpc.tip_status)
 
     def postpone(restriction: PendingRestriction) -> None:
         is_queued = (ENTRIES.c.key == restriction.key) & ENTRIES.c.due_ms.is_not(None)

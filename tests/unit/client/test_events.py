@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 from contextlib import aclosing
+from unittest import mock
 
 import pytest
 
@@ -217,3 +218,19 @@ async def test_a_bookmark_is_rewound_once_after_a_recovery_that_lost_blocks():
         assert await resumed(str(bookmark.at(cursor.position))) == "8.0@100"
         node.lost_after.append({"generation": 200, "height": 6})
         assert [await resumed(one) for one in ("20.4", "8.0@100")] == ["4.-1@200", "7.-1@200"]
+
+
+async def test_a_clients_followers_share_their_wait_for_a_block():
+    async with served(Replica(6)) as running, RpcClient(running.url) as rpc:
+        await asyncio.gather(*(events._wait_together(rpc, 5) for _ in range(7)))
+        assert running.metrics.value("consilium_rpc_seconds_count", method="state.get", outcome="ok") == 1
+    assert not events._block_waits
+
+
+async def test_a_node_without_the_tip_method_is_asked_for_its_status():
+    node = Replica(6)
+    node.tip_status = mock.Mock(side_effect=Refused("rpc.unknown_method"))
+    async with served(node) as running, RpcClient(running.url) as rpc:
+        assert [(await rpc.tip_status())["height"] for _ in range(3)] == [6] * 3
+        assert await rpc.certified_height(5) == 5
+    assert node.tip_status.call_count == 2  # The client and its wait for a height have each tried once.

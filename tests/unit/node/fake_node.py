@@ -105,6 +105,9 @@ class FakeNode:
             raise self.raises
         return {"height": self.events_log[-1].cursor.height if self.events_log else 0, "tip_time_ms": 5}
 
+    def tip_status(self) -> dict[str, Any]:
+        return self.status()
+
     def healthy(self) -> tuple[bool, str]:
         return self.is_healthy, "" if self.is_healthy else "the disk is full"
 

@@ -62,6 +62,7 @@ class _BatchingClient:
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
         self._status = Batcher(self._read_status, CALLS_PER_BATCH, BUSY)
+        self._tip = Batcher(self._read_tip, CALLS_PER_BATCH, BUSY)
         self._states = Batcher(self._read_states, CALLS_PER_BATCH, BUSY)
         self._events = Batcher(self._read_events, CALLS_PER_BATCH, BUSY)
         self._envelopes = Batcher(partial(_send_combined, self._put), SENDING_CALLS_PER_BATCH, BUSY)
@@ -74,6 +75,9 @@ class _BatchingClient:
 
     async def status(self) -> dict[str, Any]:
         return await self._status.call(None)
+
+    async def tip_status(self) -> dict[str, Any]:
+        return await self._tip.call(None)
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         return (await self._state_entries([key]))[0]
@@ -118,6 +122,9 @@ class _BatchingClient:
 
     async def _read_status(self, calls: list[None]) -> list[dict[str, Any]]:
         return [await self._rpc.status()] * len(calls)
+
+    async def _read_tip(self, calls: list[None]) -> list[dict[str, Any]]:
+        return [await self._rpc.tip_status()] * len(calls)
 
     async def _read_states(self, calls: list[Sequence[bytes]]) -> list[list[tuple[bytes | None, int]]]:
         keys = list(dict.fromkeys(key for call_keys in calls for key in call_keys))

@@ -165,6 +165,7 @@ class RpcClient:
         self._tls = tls
         self._current_index = 0
         self._has_packed_methods = True
+        self._has_tip_method = True
         self._own_writes = OwnWrites()
         self._session: aiohttp.ClientSession | None = None
 
@@ -227,6 +228,20 @@ class RpcClient:
     async def status(self) -> dict[str, Any]:
         """Return the node's identity and sync status (see `NodeApi.status`)."""
         return await self._call("node.status", {}, dict[str, Any])
+
+    async def tip_status(self) -> dict[str, Any]:
+        """Return the parts of `status` that describe the newest block, and its section `recovery`.
+
+        This costs the node far less. Portal listeners and nodes before 0.6.0 return their whole status instead.
+        """
+        if self._has_tip_method:
+            try:
+                return await self._call("node.tip", {}, dict[str, Any])
+            except Refused as refusal:
+                if refusal.code != "rpc.unknown_method":
+                    raise
+            self._has_tip_method = False
+        return await self.status()
 
     async def genesis(self) -> Genesis:
         """Return the network's genesis document. If the node is untrusted, compare the chain id with a known one."""

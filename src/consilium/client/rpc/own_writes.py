@@ -38,6 +38,7 @@ NEVER_WAIT: Final = frozenset(
         "node.genesis",
         "node.newest",
         "node.status",
+        "node.tip",
         "rpc.discover",
         "staff.programmes",
         "vault.get",
@@ -72,6 +73,7 @@ class OwnWrites:
         """A transaction of that block, if one is known. A node can wait for it, which is faster than polling."""
         self._tip_height_by_url: dict[str, int] = {}
         """The height that each node is known to have committed, by URL."""
+        self._urls_without_tip: set[str] = set()
 
     def require(self, height: int, transaction_id: bytes | None = None) -> None:
         """Raise the minimum height to that of a committed block."""
@@ -133,14 +135,23 @@ class OwnWrites:
                     0,
                 )
         while not self.has_reached(url, method, height):
-            tip_height = int(
-                (await _call_node(session, url, token, "node.status", {}, dict[str, Any])).get("height", 0)
-            )
+            tip_height = await self._tip_height(session, url, token)
             self._advance(url, tip_height)
             if self.has_reached(url, method, height):
                 return
             if not await attempts.pause():
                 raise _behind_error(url, max(0, tip_height - 1), height)
+
+    async def _tip_height(self, session: Connections, url: str, token: str | None) -> int:
+        """Ask a node for its height. Portal listeners and nodes before 0.6.0 give it only in their whole status."""
+        method = "node.status" if url in self._urls_without_tip else "node.tip"
+        try:
+            return int((await _call_node(session, url, token, method, {}, dict[str, Any])).get("height", 0))
+        except Refused as refusal:
+            if (method, refusal.code) != ("node.tip", "rpc.unknown_method"):
+                raise
+        self._urls_without_tip.add(url)
+        return await self._tip_height(session, url, token)
 
     def _advance(self, url: str, tip_height: int) -> None:
         self._tip_height_by_url[url] = max(tip_height, self._tip_height_by_url.get(url, 0))

@@ -37,6 +37,7 @@ class ProxyClient(RpcClient):
 
     def __init__(self, relay: RpcClient, institution: bytes, encryption_key: bytes) -> None:
         super().__init__("proxy.invalid")
+        self._has_tip_method = False  # A node answers other institutions only with its status.
         self.urls = (f"institution {institution.hex()}",)  # for messages only: `_open` never connects
         self._proxy = relay
         self._has_packed_methods = False

@@ -245,7 +245,7 @@ async def serve(
     def clock_ms() -> int:
         return session.clock_ms
 
-    quorum = Quorum(session.rpc.status)
+    quorum = Quorum(session.rpc.tip_status)
     served_ids = await asyncio.to_thread(ServedIds, hospital.database)
     foreign_charts = ForeignCharts(session, clock_ms, served_ids)
     journal = await asyncio.to_thread(IntakeJournal, hospital.database)

@@ -104,7 +104,7 @@ async def open_smart_server(
     portal_tokens = TokenAskers(clients, store, session_keys, PORTAL)
     browser_sessions = BrowserSessions(institution, database, hospital.systems)
 
-    quorum = Quorum(institution.rpc.status)
+    quorum = Quorum(institution.rpc.tip_status)
 
     async def sweep() -> None:
         for practitioner in await database.run(store.sweep):

@@ -12,7 +12,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 
 async def may_have_lost_blocks(session: Session) -> bool:
     """Return whether the network was ever recovered in a way that may have discarded blocks."""
-    return bool((await session.rpc.status()).get("recovery", {}).get("may_have_lost_blocks"))
+    return bool((await session.rpc.tip_status()).get("recovery", {}).get("may_have_lost_blocks"))
 
 
 async def forget_discarded(session: Session, journal: IntakeJournal, patient: bytes) -> None:

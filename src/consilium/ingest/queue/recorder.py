@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from consilium.client.custody import placement
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import in_parts
 from consilium.client.operations.records import epochs
@@ -31,6 +32,7 @@ from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching.arrivals import Deletion
+from consilium.ingest.matching.discarded_records import may_have_lost_blocks
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice
@@ -55,7 +57,9 @@ RUN_BYTES_MAX: Final = 32 * 1024 * 1024
 SMALL_BYTES: Final = 32 * 1024
 """Queued changes up to this total size count as small, and are processed together with other small work."""
 SETUP_CACHE_S: Final = 300.0
-"""How long an account's completed set-up is cached."""
+"""How long the recorder relies on its last check of an account's basis, protection and records."""
+SETUP_KEPT_S: Final = 24 * 3_600.0
+"""How long the rest of an account's set-up is kept. It is far shorter than a manager's appointment must still last."""
 SETUP_CACHE_MAX: Final = 20_000
 ENROLMENTS_AT_ONCE_MAX: Final = 16
 """The number of patients without records whose accounts are set up concurrently."""
@@ -130,7 +134,8 @@ class QueueRecorder:
         self._table = table
         self._class_maps: dict[bytes, ClassMap] = {}
         self._reconciled_cursors: dict[bytes, Cursor] = {}
-        self._since_s = monotonic_s()
+        self._checked_accounts: set[bytes] = set()
+        self._since_s = self._kept_since_s = monotonic_s()
         self._issued_credentials = IssuedCredentials(session.rpc)
         self._enrolment_slots = asyncio.Semaphore(ENROLMENTS_AT_ONCE_MAX)
 
@@ -348,9 +353,7 @@ class QueueRecorder:
     async def _build_importer(self, part: Share, identity: bytes) -> Intake:
         other_custodians = await self._custodians()
         if monotonic_s() - self._since_s > SETUP_CACHE_S or len(self._reconciled_cursors) > SETUP_CACHE_MAX:
-            self._class_maps.clear()
-            self._reconciled_cursors.clear()
-            self._since_s = monotonic_s()
+            await self._expire_caches()
         return Intake(
             self._session.rpc,
             self._session.genesis,
@@ -363,9 +366,28 @@ class QueueRecorder:
             table=self._table,
             recorder=self._signer(part.recorder),
             class_map_cache=self._class_maps,
+            checked_accounts=self._checked_accounts,
             reconciled=self._reconciled_cursors,
             issued=self._issued_credentials,
         )
+
+    async def _expire_caches(self) -> None:
+        """Forget the accounts' checks, and also their set-up if repeating it could repair something.
+
+        That is so if a recovery may have discarded it, or if no replication delivers the key shares that a custodian
+        has missed.
+        """
+        if (
+            monotonic_s() - self._kept_since_s > SETUP_KEPT_S
+            or len(self._class_maps) > SETUP_CACHE_MAX
+            or await may_have_lost_blocks(self._session)
+            or not (await placement.membership(self._session)).is_replicated
+        ):
+            self._class_maps.clear()
+            self._kept_since_s = monotonic_s()
+        self._checked_accounts.clear()
+        self._reconciled_cursors.clear()
+        self._since_s = monotonic_s()
 
     def _signer(self, practitioner: bytes) -> Session | None:
         """Return a logged-in practitioner's session on the recorder's own client, which batches its requests."""

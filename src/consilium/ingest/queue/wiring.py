@@ -84,7 +84,7 @@ async def open_pipeline(
         withdrawer,
         recorders,
         HeldParts(await asyncio.to_thread(ReviewQueue, database)),
-        Quorum(batching_session.rpc.status),
+        Quorum(batching_session.rpc.tip_status),
     )
 
 

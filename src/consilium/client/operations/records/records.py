@@ -770,6 +770,7 @@ async def _encryption_targets(
     ):
         raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no general compartment")
     targets: dict[_TargetKey, Place] = {}
+    keys_by_custodian: dict[bytes, bytes] = {}  # Most compartments have the same custodians.
     for key, payload in {_target_key(payload): payload for payload in payloads}.items():
         if payload.compartments:
             compartment_ids = list(payload.compartments)
@@ -787,17 +788,16 @@ async def _encryption_targets(
         else:
             raise Refused("records.class_map_missing", patient.hex())
         main_id, epoch_number, epoch = await _main_compartment(session, compartment_ids)
-        custodian_states = await session.states(identities.IDENTITIES, epoch.custodians)
-        custodian_keys = [
-            (custodian_state or await session.identity_of(custodian)).encryption_key
-            for custodian, custodian_state in zip(epoch.custodians, custodian_states, strict=True)
-        ]
+        if new_ids := [custodian for custodian in epoch.custodians if custodian not in keys_by_custodian]:
+            custodian_states = await session.states(identities.IDENTITIES, new_ids)
+            for custodian, state in zip(new_ids, custodian_states, strict=True):
+                keys_by_custodian[custodian] = (state or await session.identity_of(custodian)).encryption_key
         targets[key] = Place(
             main_id,
             tuple(sorted(set(compartment_ids) - {main_id})),
             epoch_number,
             epoch.point,
-            tuple(custodian_keys),
+            tuple(keys_by_custodian[custodian] for custodian in epoch.custodians),
         )
     return general_id, targets
 
