@@ -5,7 +5,7 @@ A patient's rows end with her last queued part. The functions here block, and ra
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
@@ -15,8 +15,10 @@ from consilium.database.connection import DatabaseTransaction
 from consilium.database.keys import PatientRef
 from consilium.database.schema import StoreSchema, patient_column
 
-RESTRICTION, CRITICAL, LIVE, HISTORY = range(4)
-"""The priorities of a queued part, beginning with the most urgent."""
+RESTRICTION, CRITICAL, LIVE, HISTORY, ROUTINE = range(5)
+"""The priorities of a queued part. A patient has the lowest of her parts' values, and only `ROUTINE` ones may wait."""
+GATHER_MS: Final = 3_000
+"""How long routine results may wait, so that they share blocks."""
 NOTICE_AFTER_MS: Final = 1_500
 """A part that the ledger records sooner than this needs no notices of its own."""
 
@@ -68,8 +70,9 @@ def note_accepted(transaction: DatabaseTransaction, parts: Iterable[tuple[bytes,
         stored = stored_rows.get(owner)
         row = dict(stored) if stored else _new_row(transaction, owner, account)
         row["priority"] = min(*priorities, row["priority"])
-        if min(priorities) < HISTORY:
-            row["due_ms"] = min(now_ms + NOTICE_AFTER_MS, row["due_ms"] or now_ms + NOTICE_AFTER_MS)
+        if priorities != {HISTORY}:
+            due_ms = now_ms + NOTICE_AFTER_MS + (GATHER_MS if min(priorities) >= HISTORY else 0)
+            row["due_ms"] = min(due_ms, row["due_ms"] or due_ms)
         if CRITICAL in priorities:
             row["critical_ms"] = row["critical_ms"] or now_ms
         if row != stored:
@@ -80,7 +83,7 @@ def note_accepted(transaction: DatabaseTransaction, parts: Iterable[tuple[bytes,
 def _new_row(transaction: DatabaseTransaction, owner: PatientRef, account: bytes) -> dict[str, Any]:
     return {
         "patient": owner,
-        "priority": HISTORY,
+        "priority": ROUTINE,
         "due_ms": None,
         "critical_ms": None,
         "handled_part": 0,
@@ -92,6 +95,12 @@ def has_queued_parts(transaction: DatabaseTransaction, account: bytes) -> bool:
     """Return whether any of a patient's records wait in the queue."""
     owner = transaction.database.patient_ref(account)
     return transaction.execute(_ROWS, {"some": [owner]}).first() is not None
+
+
+def are_routine(transaction: DatabaseTransaction, owners: Sequence[PatientRef]) -> bool:
+    """Return whether all queued parts of a few patients are routine."""
+    priorities = [row.priority for row in transaction.execute(_ROWS, {"some": owners})]
+    return priorities == [ROUTINE] * len(owners)
 
 
 def note_handled(transaction: DatabaseTransaction, account: bytes, part: int, due_ms: int | None) -> None:

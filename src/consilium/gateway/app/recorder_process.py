@@ -22,6 +22,7 @@ if __name__ == "__main__":
 
 from consilium.client.session import Session
 from consilium.client.wallet import HeldWallet, Wallet
+from consilium.database.queued_patients import GATHER_MS
 from consilium.gateway.app.pipeline_connection import PipelineConnection, connect_pipeline
 from consilium.gateway.app.recorder_supervisor import (
     ALIVE,
@@ -32,7 +33,7 @@ from consilium.gateway.app.recorder_supervisor import (
     RecorderSetup,
     RecorderUpdate,
 )
-from consilium.ingest.queue.pipeline import IngestionPipeline
+from consilium.ingest.queue.pipeline import POLL_INTERVAL_S, IngestionPipeline
 from consilium.ledger.errors import Refused
 from consilium.runtime.hardening import disable_core_dumps
 from consilium.runtime.logging.setup import configure_logging, flush_log, log_uncaught, reopen_log
@@ -42,6 +43,8 @@ START_INTERVAL_S: Final = 0.2
 """The interval at which the recorder starts recording the waiting patients' batches under load. The first write after
 an idle period does not wait.
 """
+GATHER_S: Final = GATHER_MS / 1_000 - POLL_INTERVAL_S
+"""The recorder notices the end of the wait at its next poll, which must be within GATHER_MS."""
 THREADS: Final = 4
 NICENESS: Final = 5
 """The process yields the processor to the gateway and the node, whose clients are waiting."""
@@ -100,7 +103,7 @@ async def _run(setup: RecorderSetup, first_update: RecorderUpdate) -> None:
         threading.Thread(target=_read_updates, args=(forward_update,), name="updates", daemon=True).start()
         async with asyncio.TaskGroup() as group:
             tasks = [
-                group.create_task(connection.pipeline.run(PATIENTS_AT_ONCE_MAX, START_INTERVAL_S)),
+                group.create_task(connection.pipeline.run(PATIENTS_AT_ONCE_MAX, START_INTERVAL_S, GATHER_S)),
                 group.create_task(_report(connection.pipeline)),
             ]
             await stop.wait()

@@ -83,6 +83,8 @@ class MessageDelivery:
         self._ingestion_queue = ingestion_queue
         self._active_records = active_records
         self._senders = senders
+        config = active_records.database.config
+        self._gathers_results = config is not None and config.gateway.recorder_process
         self._converter = MessageConverter(record_ids, active_records)
         self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
         """These locks serialise the messages of each patient, because each is compared with the earlier ones."""
@@ -139,8 +141,9 @@ class MessageDelivery:
                 if account is None and await self._only_renumbers(part, part_effects):
                     continue
                 part_findings = MessageFindings(part_key, replace(message, raw=part.original(message)), part)
+                is_routine = self._gathers_results and replay is None and part.kind == "ORU"
                 try:
-                    batches = await self._enqueue(part_key, part_effects, replay)
+                    batches = await self._enqueue(part_key, part_effects, replay, is_routine=is_routine)
                 except Refused as refusal:
                     # One patient's rejection must not cost the other patients of the message their records.
                     is_final = len(parts) > 1 and not is_transient_error(refusal)
@@ -194,7 +197,7 @@ class MessageDelivery:
         )
 
     async def _enqueue(
-        self, idempotency_key: bytes, effects: MessageEffects, replay: Replay | None
+        self, idempotency_key: bytes, effects: MessageEffects, replay: Replay | None, *, is_routine: bool
     ) -> list[AcceptedBatch]:
         """Queue the changes, unless they are already queued. Return their batch, if there are any."""
         choice = replay.choice if replay else None
@@ -216,7 +219,7 @@ class MessageDelivery:
             idempotency_key, effects.activated, effects.retracted, patient_reference, effects.traits
         )
         companion = Companion(store.apply, update, needs_records=False)
-        batches = await self._submit(idempotency_key, effects, choice, companion)
+        batches = await self._submit(idempotency_key, effects, choice, companion, is_routine=is_routine)
         if not any(batch.has_companion for batch in batches):
             await store.database.write_grouped(store.apply, [update])
         if not update.is_finished:
@@ -231,11 +234,15 @@ class MessageDelivery:
         effects: MessageEffects,
         choice: OperatorChoice | None,
         companion: Companion | None = None,
+        *,
+        is_routine: bool = False,
     ) -> list[AcceptedBatch]:
         changes = (effects.patient, *effects.changes) if effects.submits_patient else tuple(effects.changes)
         if not changes:
             return []
-        batch = IngestionBatch(idempotency_key, SOURCE, changes, choice=choice, companion=companion)
+        batch = IngestionBatch(
+            idempotency_key, SOURCE, changes, choice=choice, companion=companion, is_routine=is_routine
+        )
         try:
             return [await self._ingestion_queue.take(batch)]
         except Refused as refusal:

@@ -84,6 +84,7 @@ class IngestionBatch:
         companion: Data to store atomically with the batch, unless the queue already has it.
         retry_seed: A seed to keep until the batch's first patient is erased.
         writer: The staff member who wrote changes that come from the review queue. The institution signs them.
+        is_routine: Whether the changes may wait for others to share their block, unless the queue finds them urgent.
     """
 
     key: bytes
@@ -95,6 +96,7 @@ class IngestionBatch:
     companion: Companion | None = field(default=None, repr=False, compare=False)
     retry_seed: RetrySeed | None = field(default=None, repr=False, compare=False)
     writer: bytes = b""
+    is_routine: bool = field(default=False, repr=False, compare=False)
 
 
 class QueuedBatchStatus(StrEnum):

@@ -10,7 +10,7 @@ old work if it gets the lease back for a later batch.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final
 
 import sqlalchemy as sa
@@ -86,6 +86,11 @@ class Leases:
             if sum(patient not in busy_patients for patient in patients) > limit:
                 patients = [*transaction.execute(_URGENT, values).scalars(), *patients]
         return [patient for patient in dict.fromkeys(patients) if patient not in busy_patients][:limit]
+
+    def are_routine(self, patients: Sequence[PatientRef]) -> bool:
+        """Return whether these patients have only routine results in the queue."""
+        with self._database.read() as transaction:
+            return queued_patients.are_routine(transaction, patients)
 
     def claim(self, patient: PatientRef) -> bool:
         """Take a patient's lease. Return False if another process was faster or nothing is pending."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import math
 import secrets
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -63,6 +64,8 @@ parts. A patient's writes share one transaction, which costs several times as mu
 """
 LARGE_AT_ONCE_MAX: Final = 8
 """The number of large or retried groups that are recorded concurrently, which bounds the memory."""
+GATHERED_PATIENTS_MAX: Final = 64
+"""The number of patients whose routine results fill a round, so that they wait no longer."""
 STORED_AT_ONCE_MAX: Final = 256
 POLL_INTERVAL_S: Final = 0.5
 """The polling interval for batches that another process has queued."""
@@ -178,6 +181,8 @@ class IngestionPipeline:
         self._started_parts = 0
         """The number of per-patient batch parts whose recording started in the loop's current round."""
         self._started_groups = 0
+        self._gather_s = 0.0
+        self._last_round_s = -math.inf
         self._last_delay: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
         self._stalled_until_s = 0.0
@@ -341,12 +346,16 @@ class IngestionPipeline:
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
-    async def run(self, at_once_max: int | None = None, interval_s: float = 0.0) -> None:
+    async def run(
+        self, at_once_max: int | None = None, interval_s: float = 0.0, gather_s: float = 0.0
+    ) -> None:
         """Record pending batches until cancelled.
 
         With `interval_s`, patients are started together in rounds, which makes larger and cheaper batches. Rounds are
-        at least that far apart, and up to three seconds under sustained load.
+        at least that far apart, and up to three seconds under sustained load. A round that has only routine results
+        begins no sooner than `gather_s` after the previous round.
         """
+        self._gather_s = gather_s
         self.leases.is_recording = True
         try:
             async with asyncio.TaskGroup() as task_group:
@@ -454,16 +463,26 @@ class IngestionPipeline:
         """Start tasks for patients with pending records, and return whether there were any."""
         free_slots = at_once_max - len(self._busy_patients)
         patients = (
-            await asyncio.to_thread(self.leases.available, set(self._busy_patients), free_slots)
+            await asyncio.to_thread(self._due_patients, set(self._busy_patients), free_slots)
             if free_slots > 0
             else []
         )
         if patients:
             await self._require_quorum()
+            self._last_round_s = monotonic_s()
         for patient in patients:
             self._busy_patients.add(patient)
             task_group.create_task(self._record_patient(patient, at_once_max), name="receiving.record")
         return bool(patients)
+
+    def _due_patients(self, busy_patients: set[PatientRef], limit: int) -> list[PatientRef]:
+        """Return the patients to record now. Routine results join any other write's round. This blocks."""
+        patients = self.leases.available(busy_patients, limit)
+        may_wait = (
+            0 < len(patients) < min(limit, GATHERED_PATIENTS_MAX)
+            and monotonic_s() < self._last_round_s + self._gather_s
+        )
+        return [] if may_wait and self.leases.are_routine(patients) else patients
 
     async def _record_patient(self, patient: PatientRef, at_once_max: int) -> None:
         """Record a patient's next group of batches, postponing it after a transient error."""

@@ -36,6 +36,8 @@ from consilium.ledger.errors import Refused
 LOCAL_SPLIT_CHANGES_MAX: Final = 100
 LIVE_CHANGES_MAX: Final = 200
 """A larger part is a patient's history, and not today's news."""
+ROUTINE_TYPES: Final = frozenset({"Observation", "DiagnosticReport", "Specimen", "DocumentReference"})
+"""The records of a routine result. A part with a registration, a visit, an allergy or a deletion never waits."""
 CHANGES_MAX: Final = 20_000
 """The maximum number of changes in a batch."""
 
@@ -405,7 +407,7 @@ class BatchSplitter:
             bool(recorder_id),
             batch.retry_seed,
             [
-                (account, _priority([item for _, item in items], rules))
+                (account, _priority([item for _, item in items], rules, is_routine=batch.is_routine))
                 for account, items in parts.items.items()
             ],
             [
@@ -417,13 +419,16 @@ class BatchSplitter:
         )
 
 
-def _priority(items: Sequence[Item], rules: ResultRules) -> int:
+def _priority(items: Sequence[Item], rules: ResultRules, *, is_routine: bool) -> int:
     """Return how urgent a patient's part of a batch is. An entry in error may lead to an erasure."""
     if any(item.raw and raw_needs_person(item.kind, item.raw, rules) for item in items):
         return queued_patients.CRITICAL
     if any(item.kind == "Consent" or item.is_error for item in items):
         return queued_patients.RESTRICTION
-    return queued_patients.LIVE if len(items) <= LIVE_CHANGES_MAX else queued_patients.HISTORY
+    if len(items) > LIVE_CHANGES_MAX:
+        return queued_patients.HISTORY
+    is_plain_result = all(item.raw and item.kind in ROUTINE_TYPES for item in items)
+    return queued_patients.ROUTINE if is_routine and is_plain_result else queued_patients.LIVE
 
 
 class _BatchAssembly:
