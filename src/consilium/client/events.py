@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.rpc.own_writes import BEHIND
 from consilium.client.rpc.quorum import outage_since_ms
+from consilium.client.rpc.tips import tip_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
@@ -77,7 +78,7 @@ async def fork_since(rpc: RpcClient, generation: int) -> Bookmark | None:
     """Return the position after which events may have been discarded by recoveries later than `generation`. Return None
     if there was no such recovery.
     """
-    recoveries = ((await rpc.tip_status()).get("recovery") or {}).get("lost_after", ())
+    recoveries = ((await tip_of(rpc)).get("recovery") or {}).get("lost_after", ())
     newer_recoveries = [recovery for recovery in recoveries if recovery["generation"] > generation]
     if not newer_recoveries:
         return None
@@ -227,7 +228,7 @@ async def _wait_together(rpc: RpcClient, height: int) -> None:
 async def _last_changed_height(rpc: RpcClient) -> int:
     """Return the height that must be certified for state to be current. An empty block changes nothing, and an idle
     network certifies it only with the next heartbeat."""
-    tip = await rpc.tip_status()
+    tip = await tip_of(rpc)
     tip_height, is_empty = int(tip["height"]), tip.get("tip_is_empty")
     if is_empty is None or not tip_height:  # Earlier releases lack the field, and genesis has no receipts.
         is_empty = not (await rpc.block(tip_height)).transactions

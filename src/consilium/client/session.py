@@ -17,6 +17,7 @@ from consilium.client import managed_limits
 from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, RpcClient
 from consilium.client.rpc.quorum import require_quorum
+from consilium.client.rpc.tips import tip_of
 from consilium.client.wallet import HeldWallet, Wallet
 from consilium.client.wallet.key_choice import (
     ENDED_KEY_CODES,
@@ -178,7 +179,7 @@ class Session:
         Returns:
             The block time, in milliseconds since 1970.
         """
-        return max(int((await self.rpc.tip_status())["tip_time_ms"]), self._last_write_ms)
+        return max(int((await tip_of(self.rpc))["tip_time_ms"]), self._last_write_ms)
 
     async def submit(
         self,

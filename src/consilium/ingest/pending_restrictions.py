@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from consilium.client.pending_restrictions import PendingRestriction
 from consilium.client.rpc.quorum import Quorum, require_quorum
+from consilium.client.rpc.tips import tip_of
 from consilium.client.session import Session
 from consilium.contracts.people.choices import REFUSED
 from consilium.contracts.records.records import PATIENTS
@@ -91,7 +93,7 @@ async def submit_pending(session: Session, database: Database, account: bytes) -
 def queued_restrictions_job(session: Session, database: Database) -> WorkQueue[PendingRestriction]:
     """Return the job that applies the queued denials. This blocks."""
     prepare(database)
-    quorum = Quorum(session.rpc.tip_status)
+    quorum = Quorum(partial(tip_of, session.rpc))
 
     def postpone(restriction: PendingRestriction) -> None:
         is_queued = (ENTRIES.c.key == restriction.key) & ENTRIES.c.due_ms.is_not(None)

@@ -56,9 +56,6 @@ class ScriptedRpc:
         self.base = 0
         self.unknown = "transaction.unknown"
 
-    async def tip_status(self):
-        return await self.status()
-
     async def status(self) -> dict[str, Any]:
         sync = {"base_height": self.base}
         return {"tip_time_ms": self.tip_ms, "node_id": next(self.nodes), "sync": sync}

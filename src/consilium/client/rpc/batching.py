@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar, cast
 from consilium.client.rpc.client import CALL_TIMEOUT_S, EVENTS_PER_CALL, RpcClient
 from consilium.client.rpc.quorum import outage_since_ms
 from consilium.client.rpc.results import Committed, EventAt, EventQuery, Submission
+from consilium.client.rpc.tips import tip_of
 from consilium.client.rpc.values import BEFORE_ALL, Cursor
 from consilium.ledger.errors import Refused
 from consilium.runtime.batching import Batcher
@@ -124,7 +125,7 @@ class _BatchingClient:
         return [await self._rpc.status()] * len(calls)
 
     async def _read_tip(self, calls: list[None]) -> list[dict[str, Any]]:
-        return [await self._rpc.tip_status()] * len(calls)
+        return [await tip_of(self._rpc)] * len(calls)
 
     async def _read_states(self, calls: list[Sequence[bytes]]) -> list[list[tuple[bytes | None, int]]]:
         keys = list(dict.fromkeys(key for call_keys in calls for key in call_keys))

@@ -19,6 +19,7 @@ from consilium.appkit.routes import Routes
 from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.quorum import Quorum
+from consilium.client.rpc.tips import tip_of
 from consilium.client.session import Session
 from consilium.config.result_rules import result_rules_of
 from consilium.database.jobs.status_reports import reporting_job
@@ -245,7 +246,7 @@ async def serve(
     def clock_ms() -> int:
         return session.clock_ms
 
-    quorum = Quorum(session.rpc.tip_status)
+    quorum = Quorum(partial(tip_of, session.rpc))
     served_ids = await asyncio.to_thread(ServedIds, hospital.database)
     foreign_charts = ForeignCharts(session, clock_ms, served_ids)
     journal = await asyncio.to_thread(IntakeJournal, hospital.database)

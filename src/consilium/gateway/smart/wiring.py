@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,7 @@ from aiohttp import web
 
 from consilium.appkit.routes import Routes
 from consilium.client.rpc.quorum import Quorum
+from consilium.client.rpc.tips import tip_of
 from consilium.client.session import Session
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -104,7 +106,7 @@ async def open_smart_server(
     portal_tokens = TokenAskers(clients, store, session_keys, PORTAL)
     browser_sessions = BrowserSessions(institution, database, hospital.systems)
 
-    quorum = Quorum(institution.rpc.tip_status)
+    quorum = Quorum(partial(tip_of, institution.rpc))
 
     async def sweep() -> None:
         for practitioner in await database.run(store.sweep):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from consilium.client.events import wait_until_visible
+from consilium.client.rpc.tips import tip_of
 from consilium.client.session import Session
 from consilium.contracts.records import records
 from consilium.ingest.matching.journal import IntakeJournal
@@ -12,7 +13,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 
 async def may_have_lost_blocks(session: Session) -> bool:
     """Return whether the network was ever recovered in a way that may have discarded blocks."""
-    return bool((await session.rpc.tip_status()).get("recovery", {}).get("may_have_lost_blocks"))
+    return bool((await tip_of(session.rpc)).get("recovery", {}).get("may_have_lost_blocks"))
 
 
 async def forget_discarded(session: Session, journal: IntakeJournal, patient: bytes) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from consilium.client.custody import institutions
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.batching import batching_client
 from consilium.client.rpc.quorum import Quorum
+from consilium.client.rpc.tips import tip_of
 from consilium.client.session import Session
 from consilium.config.loader import Config
 from consilium.contracts.people.identity import CUSTODIAN
@@ -84,7 +86,7 @@ async def open_pipeline(
         withdrawer,
         recorders,
         HeldParts(await asyncio.to_thread(ReviewQueue, database)),
-        Quorum(batching_session.rpc.tip_status),
+        Quorum(partial(tip_of, batching_session.rpc)),
     )
 
 

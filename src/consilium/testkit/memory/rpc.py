@@ -145,9 +145,6 @@ class MemoryRpcClient:
             status["tip_is_empty"] = not self.service._store.transactions(tip_height).ids
         return status
 
-    async def tip_status(self) -> dict[str, Any]:
-        return await self.status()
-
     async def genesis(self) -> Genesis:
         return self.service.genesis
 

@@ -28,9 +28,6 @@ class WorldNode:
     def institution(self) -> Wallet:
         return Wallet.create("institution")
 
-    async def tip_status(self):
-        return await self.status()
-
     async def status(self) -> dict[str, Any]:
         return {"tip_time_ms": self.world.time_ms}
 

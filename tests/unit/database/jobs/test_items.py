@@ -110,7 +110,7 @@ class Work:
         return Follower(
             name="test",
             database=self.database,
-            rpc=SimpleNamespace(tip_status=status, certified_height=certified_height, events=events),
+            rpc=SimpleNamespace(status=status, certified_height=certified_height, events=events),
             clock_ms=self.clock_ms,
             kinds=["test"],
             load_bookmark=lambda transaction: transaction.execute(sa.select(BOOKMARK.c.text)).scalar(),

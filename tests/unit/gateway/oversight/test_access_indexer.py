@@ -72,9 +72,6 @@ class Node:
         del self.blocks[height:]
         self.recoveries.append({"generation": len(self.recoveries) + 1, "height": height})
 
-    async def tip_status(self):
-        return await self.status()
-
     async def status(self):
         return {
             "height": len(self.blocks),

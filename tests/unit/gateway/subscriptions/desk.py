@@ -89,9 +89,6 @@ class FakeRpc:
         self.certifying = asyncio.Event()
         self.certifying.set()
 
-    async def tip_status(self):
-        return await self.status()
-
     async def status(self) -> dict[str, Any]:
         return {"height": 10 + len(self.events)}
 

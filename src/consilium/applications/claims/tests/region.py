@@ -147,9 +147,6 @@ class Region:
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.world.state.get(key) for key in keys]
 
-    async def tip_status(self):
-        return await self.status()
-
     async def status(self) -> dict[str, Any]:
         """Name no validator, so that no disclosure log is written. The log is off the chain."""
         return {"institution": None, "validators": []}

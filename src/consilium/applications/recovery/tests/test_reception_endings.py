@@ -24,7 +24,7 @@ async def test_a_request_is_read_once_and_listed_until_it_lapses():
         read_heights.extend(entry.cursor.height for entry in page)
         return page
 
-    rpc = SimpleNamespace(events=events, tip_status=AsyncMock(return_value={}))
+    rpc = SimpleNamespace(events=events, status=AsyncMock(return_value={}))
     context = SimpleNamespace(state={}, session=SimpleNamespace(rpc=rpc, tip_ms=AsyncMock(return_value=50)))
     request_ending(ADA, 100)
     assert await endings._requested_endings(context) == [(ADA, GUARDIAN)]
