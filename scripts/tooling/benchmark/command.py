@@ -21,6 +21,7 @@ from scripts.tooling.benchmark import (
     delays,
     devices,
     discovery,
+    feed,
     fhir,
     fhir_growth,
     fhir_isolation,
@@ -69,6 +70,7 @@ POSITIVE_OPTIONS = (
     "records",
     "charts",
     "devices",
+    "messages",
     "minutes",
     "resources",
     "lines",
@@ -87,10 +89,13 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|discovery|queue|state",
+        metavar="figures|feed|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|discovery|queue|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
+    )
+    feed.add_options(
+        commands.add_parser("feed", help="a hospital's HL7 v2 feed, against the previous release")
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -417,6 +422,8 @@ def main() -> int:
         if (reason := fhir_load.missing()) is not None:
             return _left_out(options, reason)
         measurements = opening.run(options, progress)
+    elif options.command == "feed":
+        measurements = feed.run(options, progress)
     elif options.command == "matching":
         measurements = matching.run(options, progress)
     elif options.command == "discovery":

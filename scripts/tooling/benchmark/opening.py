@@ -8,25 +8,19 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import shutil
-import subprocess
-import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.ledger import compiled
 from scripts.tooling import ROOT
+from scripts.tooling.benchmark.checkouts import previous_checkout, run_program
 from scripts.tooling.benchmark.fhir_load import synthea_bundles
 from scripts.tooling.benchmark.report import option_values
 from scripts.tooling.benchmark.rounds import Progress, median
-from tests.support.copying import PREVIOUS_RELEASE, released
 
 PROGRAM: Final = Path(__file__).with_name("opening_program.py")
-PROGRAM_TIMEOUT_S: Final = 1_800
 SAMPLES: Final = 24
 CLASSICAL_OVERRIDES: Final = {
     "node/stores/encryption.py": "def with_encryption(store, wallet, store_name): return store\n",
@@ -53,13 +47,15 @@ def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="consilium-opening-") as folder_name:
         chart = Path(folder_name, "chart.json")
         chart.write_text(json.dumps(long_chart(options.records)), encoding="utf-8")
-        copy_baseline = _classical_checkout if options.classical else _previous_checkout
+        copy_baseline = _classical_checkout if options.classical else previous_checkout
         checkouts = (copy_baseline(Path(folder_name, "baseline")), ROOT)
         for number in range(1, options.rounds + 1):
             progress(f"round {number} of {options.rounds}")
             # A machine's speed drifts by more than the protection costs, so that pair runs at the same time.
             with ThreadPoolExecutor(2 if options.classical else 1) as threads:
-                baseline, current = threads.map(partial(_measure, chart=chart), checkouts)
+                baseline, current = threads.map(
+                    lambda checkout: run_program(checkout, PROGRAM, chart), checkouts
+                )
             ratios = {row: cost["total"] / baseline[row]["total"] for row, cost in current.items()}
             baseline_name = "classical" if options.classical else "previous"
             rounds.append({"ratio": ratios, baseline_name: baseline, "current": current})
@@ -77,14 +73,6 @@ def long_chart(record_count: int) -> dict[str, Any]:
     return {"resourceType": "Bundle", "type": "transaction", "entry": entries[:record_count]}
 
 
-def _previous_checkout(folder: Path) -> Path:
-    """Copy the previous release, and build its own compiled extension."""
-    shutil.copytree(released(PREVIOUS_RELEASE).parent, folder, symlinks=True)
-    build_script = folder / "scripts/tooling/distribution/extension_build.py"
-    subprocess.run([sys.executable, "-I", build_script], check=True, timeout=PROGRAM_TIMEOUT_S)
-    return folder
-
-
 def _classical_checkout(folder: Path) -> Path:
     """Copy this version with its compiled extension, and apply CLASSICAL_OVERRIDES."""
     shutil.copytree(ROOT, folder, symlinks=True, ignore=shutil.ignore_patterns(".*", "node_modules", "build"))
@@ -92,15 +80,3 @@ def _classical_checkout(folder: Path) -> Path:
         with (folder / path).open("a", encoding="utf-8") as module:
             module.write(definition)
     return folder
-
-
-def _measure(checkout: Path, chart: Path) -> Any:
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join((str(checkout / "src"), str(checkout)))}
-    environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    output = subprocess.check_output(
-        [sys.executable, "-P", PROGRAM, chart], env=environment, timeout=PROGRAM_TIMEOUT_S
-    )
-    figures = json.loads(output.splitlines()[-1])
-    if figures.pop("is_compiled") != (compiled.loops is not None):
-        raise RuntimeError("only one version uses the compiled extension; set CONSILIUM_COMPILED=0")
-    return figures
