@@ -11,7 +11,7 @@ from consilium.cli.member.steps import network
 from consilium.config.layout import node_config
 from consilium.runtime.net.ports import Reservation
 from tests.cluster.founded_network import Network
-from tests.unit.cli.member.member_fixtures import contents_of, error_of, write_member
+from tests.unit.cli.member.member_fixtures import between_passes, contents_of, error_of, write_member
 from tests.unit.cli.node.database_fixtures import run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]
@@ -109,6 +109,28 @@ def test_staff_are_enrolled_and_suspended_but_never_reactivated(member):
     run("plan", exported_file, "--check", "--prune")
     member.write()
     assert member.apply("--prune")["changes"] == []
+
+
+def test_a_waiting_run_does_not_suspend_a_reinstated_person(member, monkeypatch):
+    staff_file = member.folder / "staff.csv"
+    staff_file.write_text("login,roles,active\nomar,clinician,yes\n")
+    member.write('[staff]\nfile = "staff.csv"\n[keys]\noperators = ["anna.json", "ben.json"]')
+    member.apply()
+    staff_file.write_text("login,roles,active\nomar,clinician,no\n")
+    (omar,) = run("gateway", "staff", "list", "--node", member.node)
+    reinstate = ("staff", "reinstate", omar["practitioner"], "--node", member.node, "--yes")
+    between_passes(monkeypatch, lambda: None, lambda: run(*reinstate))
+    assert "Suspend omar" in error_of("apply", member.file, "--until-done")
+    assert statuses(member) == {"omar": True}
+
+
+def test_until_done_does_not_succeed_while_the_first_backup_waits_for_a_restart(member):
+    member.write('[backup]\ntarget = "backups"')
+    result = run("apply", member.file, "--until-done", status=3)
+    assert (result["waiting"][0]["for"], "A backup is due" in result["notes"][-1]) == ("restart", True)
+    member.network.kill(member.name)
+    member.network.start(member.name)
+    assert member.apply("--until-done", "--wait", "2m")["changes"] == ["Take and verify the first backup."]
 
 
 def test_mistyped_logins_can_be_corrected_and_leave_nobody_behind(member):

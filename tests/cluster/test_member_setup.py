@@ -196,7 +196,9 @@ async def test_four_hardened_members_share_an_allergy_after_seven_commands_each(
         assert (plan["changes"], plan["waiting"], plan["kept"]) == ([], [], [])
 
         (north.folder / "network.toml").write_text(FOUNDERS_FILE + "[applications]\ntrials = 1\n")
-        (waiting,) = (await command("apply", north.file))["waiting"]
+        result = await command("apply", north.file)
+        assert (result["kept"], "now gives another genesis" in result["notes"][-1]) == ([], True)
+        (waiting,) = result["waiting"]
         assert (waiting["for"], "switch trials --version 1" in waiting["text"]) == ("vote", True)
         report = json.loads(await st_anna.type("consilium doctor node --json || test $? = 1"))
         assert {finding["code"] for finding in report["findings"]} <= BUSY_MACHINE_FINDINGS

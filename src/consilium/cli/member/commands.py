@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from copy import deepcopy
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -97,35 +98,43 @@ def apply(
 
     The command lists what waits for the node, another member, a vote, the operators or the offline key. Run it again
     afterwards, or pass --until-done. An interrupted run can be repeated. It removes nothing without --prune, and
-    never reactivates a person.
+    never reactivates a person. While it waits, it stops if you edit its files or change the member by hand.
     """
     from consilium.cli.member import differences
     from consilium.cli.member.member_file import read_member
     from consilium.cli.member.run import Outcome
+    from consilium.cli.member.starting_files import StartingFiles
+    from consilium.cli.member.steps.network import read_network_files
 
     if until_done and prunes:
-        raise Refused(
-            "cli.bad_value",
-            "--until-done reads the files again while you edit them, so run --prune separately",
-        )
+        raise Refused("cli.bad_value", "--until-done may run for days, so run --prune separately")
     wait = wait or (UNTIL_DONE_WAIT if until_done else "")
-    shown_sentences: set[str] = set()
     attempts = Retry(
         first_s=RETRY_FIRST_S, max_s=RETRY_MAX_S, within_s=duration(wait) / 1_000 if wait else 0
     ).schedule()
-    outcome = Outcome()
+    outcome, starting_files = Outcome(), None
+    shown: Outcome | None = None
 
     def show(console: Console) -> None:
-        _show(console, outcome, "Done", shown_sentences)
+        nonlocal shown
+        _show(console, outcome, "Done", shown)
+        shown = deepcopy(outcome)
 
     report.stands({"changes": outcome.changes}, lambda console: show(console) if outcome.changes else None)
     may_fail_once = False
     while True:
-        outcome.kept.clear()
-        outcome.notes[:] = dict.fromkeys(outcome.notes)
-        outcome.waiting[:] = dict.fromkeys(entry for entry in outcome.waiting if entry.cause == "restart")
         try:
-            differences.apply(read_member(file, folder), outcome, prunes=prunes)
+            member = read_member(file, folder)
+            network_files = read_network_files(member)
+            starting_files = starting_files or StartingFiles(member, network_files.founders)
+            if edited_path := starting_files.edited_path(member, network_files.founders):
+                outcome.notes.append(f"{edited_path} has changed. When it is final, run this command again.")
+                is_blocked = True
+                break
+            outcome.kept.clear()
+            outcome.notes[:] = dict.fromkeys(outcome.notes)
+            outcome.waiting[:] = dict.fromkeys(entry for entry in outcome.waiting if entry.cause == "restart")
+            differences.apply(member, network_files, outcome, prunes=prunes)
         except Refused as refusal:
             if (may_fail_once or refusal.code in UNREACHABLE_CODES) and asyncio.run(attempts.pause()):
                 may_fail_once = False
@@ -134,17 +143,20 @@ def apply(
         may_fail_once = until_done  # The next run may read a file that someone is still copying or saving.
         causes = {cause for cause, _ in outcome.waiting}
         is_blocked = bool(causes - {"restart"} if until_done else causes & {"node", "member"})
-        if until_done and not report.as_json:
-            show(report.console)
+        if until_done:
+            show(report.errors if report.as_json else report.console)
+        if until_done and outcome.is_backup_postponed:
+            is_blocked = True
+            break
         if not is_blocked or not asyncio.run(attempts.pause()):
             break
-    if until_done:
-        shown_sentences.difference_update(text for _, text in outcome.waiting)
+    if shown:
+        shown.waiting.clear()  # The output ends with everything that still waits.
     report.result(_json(outcome), show)
-    if until_done and not outcome.waiting and not outcome.kept:
-        report.note("The member matches its file.")
     if wait and is_blocked:
         raise typer.Exit(ExitStatus.UNREACHABLE)
+    if until_done and not outcome.waiting and not outcome.kept:
+        report.note("The member matches its file.")
 
 
 def _json(outcome: Outcome) -> dict[str, Any]:
@@ -159,22 +171,17 @@ def _json(outcome: Outcome) -> dict[str, Any]:
     }
 
 
-def _show(
-    console: Console, outcome: Outcome, changes_heading: str, shown_sentences: set[str] | None = None
-) -> None:
-    """Print an outcome's sentences, except those in `shown_sentences`, to which it adds them."""
-    shown_sentences = set() if shown_sentences is None else shown_sentences
+def _show(console: Console, outcome: Outcome, changes_heading: str, shown: Outcome | None = None) -> None:
+    """Print an outcome's sentences, or only those that are new since `shown`, an earlier copy of it."""
+    old_sentences = {*shown.kept, *shown.notes, *(text for _, text in shown.waiting)} if shown else set()
     sentences_by_heading = {
-        changes_heading: outcome.changes,
-        "Kept": outcome.kept,
-        "Waiting": [text for _, text in outcome.waiting],
-        "Notes": list(dict.fromkeys(outcome.notes)),
+        changes_heading: outcome.changes[len(shown.changes) if shown else 0 :],
+        "Kept": [text for text in outcome.kept if text not in old_sentences],
+        "Waiting": [text for _, text in outcome.waiting if text not in old_sentences],
+        "Notes": [text for text in dict.fromkeys(outcome.notes) if text not in old_sentences],
     }
-    lines = [] if outcome.changes or NO_CHANGE in shown_sentences else [NO_CHANGE]
-    shown_sentences.add(NO_CHANGE)
-    for heading, all_sentences in sentences_by_heading.items():
-        sentences = [sentence for sentence in all_sentences if sentence not in shown_sentences]
-        shown_sentences.update(sentences)
+    lines = [] if outcome.changes or shown else [NO_CHANGE]
+    for heading, sentences in sentences_by_heading.items():
         lines += [f"{heading}:", *(f"  {sentence}" for sentence in sentences)] if sentences else []
     for line in lines:  # Ids stay whole, and lines stay unbroken, because people compare and copy them.
         console.print("".join(filter(str.isprintable, line)), markup=False, soft_wrap=True)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, TypeVar
@@ -21,11 +21,13 @@ from consilium.config.layout import CARD_FILE, node_config
 from consilium.config.loader import Config
 from consilium.database import Database, open_database
 from consilium.database.layout import ID_FILE
+from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 NAMES_SHOWN_MAX: Final = 10
 
 Cause = Literal["node", "member", "vote", "offline key", "operators", "restart"]
+Stage = Literal["local", "joined", "online"]
 
 _T = TypeVar("_T")
 
@@ -44,6 +46,7 @@ class Outcome:
     Attributes:
         kept: The differences that stay, because `apply` removes nothing unless it is told to.
         notes: Advice that is no difference.
+        completed_stages: The stages that a waiting command has completed in its earlier passes.
     """
 
     folder: str = ""
@@ -53,6 +56,8 @@ class Outcome:
     waiting: list[Waiting] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    completed_stages: set[Stage] = field(default_factory=set)
+    is_backup_postponed: bool = False
 
     @property
     def differences(self) -> list[str]:
@@ -145,6 +150,14 @@ class Run(Access):
             action()
         self.outcome.changes += [sentences] if isinstance(sentences, str) else sentences
 
+    @contextmanager
+    def only_once(self, stage: Stage) -> Iterator[None]:
+        """Refuse the block's changes if an earlier pass completed the stage, because they would undo someone's work."""
+        change_count = len(self.outcome.changes)
+        yield
+        if stage in self.outcome.completed_stages:
+            refuse_to_undo(self.outcome.changes[change_count:])
+
     def may_remove(self, description: str) -> bool:
         """Return whether something that the file omits may be removed, and otherwise list it as kept."""
         if not self.prunes:
@@ -161,6 +174,13 @@ class Run(Access):
         if not self.is_dry and record != self.record:
             write_record(self.folder, record)
         self.record = record
+
+
+def refuse_to_undo(changes: Sequence[str]) -> None:
+    """Raise Refused `config.differs` if there are any changes."""
+    if changes:
+        detail = f"something changed while `apply` waited, so it has stopped before this step: {changes[0]}"
+        raise Refused("config.differs", detail)
 
 
 def listed(names: Sequence[str]) -> str:

@@ -1,7 +1,10 @@
 """A member's file in a temporary folder, for the tests of `consilium apply`."""
 
+import asyncio
 import json
+from types import SimpleNamespace
 
+from consilium.cli.member import commands
 from tests.unit.cli.node.database_fixtures import run
 
 HEAD = 'name = "North"\naddress = "127.0.0.1:7100"\n'
@@ -23,6 +26,20 @@ def write_member(folder, text="", head=HEAD):
 def error_of(*arguments, status=2):
     """Run a command that must fail, and return its error's code and text."""
     return json.dumps(run(*arguments, status=status)["error"], ensure_ascii=False)
+
+
+def between_passes(monkeypatch, *actions):
+    """Replace each pause of a waiting `apply` with the next action. The wait ends when none is left."""
+    remaining_actions = list(actions)
+
+    async def pause():
+        if not remaining_actions:
+            return False
+        await asyncio.to_thread(remaining_actions.pop(0))
+        return True
+
+    schedule = SimpleNamespace(pause=pause)
+    monkeypatch.setattr(commands, "Retry", lambda **limits: SimpleNamespace(schedule=lambda: schedule))
 
 
 def contents_of(folder):

@@ -1,11 +1,14 @@
 """`plan` and `apply` on a member whose node is stopped."""
 
+import json
 import sys
 from types import SimpleNamespace
 
 import pytest
+from typer.testing import CliRunner
 
 from consilium.cli.doctor import pilot
+from consilium.cli.main import app
 from consilium.cli.member.differences import differences
 from consilium.cli.member.run import Run
 from consilium.client.wallet import Wallet
@@ -14,7 +17,7 @@ from consilium.config.loader import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from tests.unit.cli.member.member_fixtures import HEAD, contents_of, error_of, write_member
+from tests.unit.cli.member.member_fixtures import HEAD, between_passes, contents_of, error_of, write_member
 from tests.unit.cli.node.database_fixtures import new_node, run
 
 pytestmark = pytest.mark.integration
@@ -138,6 +141,89 @@ def test_nothing_is_removed_without_prune(file):
         == []
     )
     assert node_config(folder).backup.target == str(file.parent / "backups")
+
+
+def edit(path, old, new):
+    path.write_text(path.read_text().replace(old, new))
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("options", [["--until-done"], ["--wait", "1m"]])
+def test_a_waiting_run_joins_from_a_late_founders_file_only_if_it_has_a_chain_id(file, monkeypatch, options):
+    path = file.with_name("network.toml")
+    text = path.read_text()
+    path.unlink()
+    between_passes(monkeypatch, lambda: path.write_text(text))
+    result = run("apply", file, *options, status=3)
+    assert (result["chain_id"], f"{path} has changed" in result["notes"][-1]) == (None, True)
+
+    chain_id = run("plan", file)["chain_id"]
+    path.unlink()
+    between_passes(monkeypatch, lambda: path.write_text(f'{text}chain_id = "{chain_id}"'))
+    assert run("apply", file, *options, status=3)["chain_id"] == chain_id
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("name", "old", "new"),
+    [
+        ("staff.csv", "Grace,clinician", "Grace,porter"),
+        ("member.toml", "workers = 2", "workers = 3"),
+        ("network.toml", "west", "east"),
+    ],
+)
+def test_a_waiting_run_applies_no_draft(file, monkeypatch, name, old, new):
+    path = file.with_name(name)
+    between_passes(monkeypatch, lambda: edit(path, old, new))
+    result = run("apply", file, "--until-done", status=3)
+    assert (result["chain_id"], f"{path} has changed" in result["notes"][-1]) == (None, True)
+    assert (roles_of(file, "grace"), node_config(file.with_name("node")).gateway.workers) == (
+        ["clinician"],
+        2,
+    )
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("command", "change"),
+    [
+        ("gateway staff roles omar porter", "Give omar the role clinician."),
+        ("gateway clients remove lab", "Register the client lab (Laboratory)."),
+        ("node set gateway.workers=3", "Set gateway.workers to 2."),
+    ],
+)
+def test_a_waiting_run_reverts_no_change_by_hand(file, monkeypatch, command, change):
+    settle(file)
+    between_passes(monkeypatch, lambda: run(*command.split(), "--node", file.with_name("node")))
+    error = run("apply", file, "--until-done", status=2)["error"]
+    assert (error["code"], change in json.dumps(error)) == ("config.differs", True)
+    assert run("plan", file)["changes"] == [change]
+
+
+@pytest.mark.extended
+def test_with_json_a_waiting_run_prints_each_change_once_on_standard_error(file, monkeypatch):
+    between_passes(monkeypatch, lambda: None, lambda: None)
+    result = CliRunner().invoke(app, ["apply", str(file), "--until-done", "--json"])
+    outcome = json.loads(result.stdout)
+    assert (result.exit_code, outcome["chain_id"] is None) == (3, False)
+    for sentence in (*outcome["changes"], outcome["waiting"][0]["text"]):
+        assert result.stderr.count(sentence) == 1
+
+
+@pytest.mark.extended
+def test_a_node_with_another_genesis_is_reported_and_can_join_again(file):
+    settle(file)
+    folder, path = file.with_name("node"), file.with_name("network.toml")
+    path.write_text(path.read_text() + 'sharing = "opt-in"\n')
+    result = run("apply", file)
+    assert "now gives another genesis" in result["kept"][0]
+    run("plan", file, "--check", status=1)
+    for name in ("genesis.json", "data"):
+        (folder / name).rename(file.with_name(name))
+    rejoined = run("apply", file)
+    assert (rejoined["kept"], rejoined["institution"]) == ([], result["institution"])
+    assert rejoined["chain_id"] not in (None, result["chain_id"])
+    assert roles_of(file, "grace") == ["clinician"]
 
 
 def test_a_removed_login_is_not_added_again(file):

@@ -41,8 +41,7 @@ def prepare_target(run: Run) -> None:
 
 def take_backup(run: Run) -> None:
     """Let the running node take and verify its first backup, or one with the wallet's new keys."""
-    needs_restart = any(cause == "restart" for cause, _ in run.outcome.waiting)
-    if not run.is_online or needs_restart or not run.member.settings.get("backup", {}).get("target"):
+    if not run.is_online or not run.member.settings.get("backup", {}).get("target"):
         return
     is_first = not read_status(run.config.data_dir).verified
 
@@ -53,7 +52,12 @@ def take_backup(run: Run) -> None:
             if result["problems"]:
                 raise Refused("backup.damaged", "; ".join(result["problems"]))
 
-    if is_first or "wallet" in run.changed_parts or lacks_keys(run.config):
+    if not (is_first or "wallet" in run.changed_parts or lacks_keys(run.config)):
+        return
+    if any(cause == "restart" for cause, _ in run.outcome.waiting):
+        run.outcome.is_backup_postponed = True
+        run.outcome.notes.append("A backup is due. Run `consilium apply` again after the restart to take it.")
+    else:
         run.change(
             "Take and verify the first backup." if is_first else "Take a backup with the new keys.", back_up
         )

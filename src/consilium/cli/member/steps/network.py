@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -74,6 +75,7 @@ def join(run: Run, network_files: NetworkFiles) -> bool:
     if run.has_joined:
         genesis = ceremony.read_genesis(run.config.genesis_path)
         _require_same_network(run, network_files, genesis)
+        _report_other_genesis(run, network_files.founders, genesis)
         run.outcome.chain_id = genesis.chain_id.hex()
         _update_peers(run, network_files)
         return True
@@ -136,6 +138,22 @@ def _require_same_network(run: Run, network_files: NetworkFiles, genesis: Genesi
         raise Refused(
             "founding.already_joined", f"{run.folder} belongs to {genesis.network}, {chain_id.hex()}"
         )
+
+
+def _report_other_genesis(run: Run, founders: Founders | None, genesis: Genesis) -> None:
+    """Report a founders' file that gives another genesis. Once the node has run, a vote or an upgrade may be why."""
+    if founders is None or founders.document.chain_id:
+        return
+    if founders.missing_cards and len(founders.document.members) == len(genesis.validators):
+        return
+    with suppress(Refused):
+        if founders.genesis().chain_id == genesis.chain_id:
+            return
+    (run.outcome.notes if run.config.ports_path.exists() else run.outcome.kept).append(
+        f"The node has the chain id {genesis.chain_id.hex()}, but {founders.file.path} now gives another genesis. "
+        "If the other members have the same id, put it in that file as chain_id. Otherwise, the node is not on "
+        'their network: see "If the chain IDs differ" in the installation guide.'
+    )
 
 
 def _listed_peers(member: Member) -> list[Peer]:

@@ -67,7 +67,8 @@ def update_staff(run: Run) -> None:
         )
     new_entries = _update_logins(run)
     if run.is_online:
-        _update_ledger(run, [entry.login for entry in new_entries if not entry.id and run.is_dry])
+        with run.only_once("online"):
+            _update_ledger(run, [entry.login for entry in new_entries if not entry.id and run.is_dry])
     else:
         _list_postponed_suspensions(run)
 
@@ -80,7 +81,8 @@ def _update_logins(run: Run) -> list[StaffEntry]:
     new_entries = []
     for entry in run.member.people:
         if (person := people.get(entry.login)) is not None:
-            _update_person(run, entry, person)
+            with run.only_once("local"):
+                _update_person(run, entry, person)
         elif entry.login in seen_logins:
             if entry.active:
                 run.outcome.kept.append(
