@@ -597,7 +597,7 @@ export default {
   "guest.over": ["The share link has expired, or the patient revoked it.", "Ask the patient for another link."],
   "guest.unknown": ["This share link does not exist on this network, or this patient has no such guest.", "Check that the node is on the patient's network. Patients find their links with `consilium guest list`."],
   "identity.bad_point": ["The institution's author point (its public encryption value) is not a valid group element.", "Use the public point of the institution's wallet."],
-  "identity.bad_proof": ["The proof of possession for the new key is not valid.", "Sign the digest that the operation asks for with the new key, for this chain and this sponsor."],
+  "identity.bad_proof": ["The proof of possession for the new key is not valid.", "Sign the digest that the operation asks for with the new key, for this chain and this sponsor. For `consilium keys enrol`, `--role` must be the role that was signed."],
   "identity.bad_roles": ["The roles are not in alphabetical order, or a role is listed twice.", "List each role once, in alphabetical order."],
   "identity.key_expired": ["The institution's online key has expired.", "Add a new online key with the offline key. Any member can send that statement."],
   "identity.key_not_authorised": ["The key is not authorised to sign for the sender: it is unknown, revoked, or belongs to another identity.", "Sign with a current key of the sender, or register the key first."],

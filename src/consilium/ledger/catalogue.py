@@ -1261,7 +1261,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "identity.bad_proof": _entry(
             "The proof of possession for the new key is not valid.",
-            "Sign the digest that the operation asks for with the new key, for this chain and this sponsor.",
+            "Sign the digest that the operation asks for with the new key, for this chain and this sponsor. "
+            "For `consilium keys enrol`, `--role` must be the role that was signed.",
         ),
         "identity.bad_roles": _entry(
             "The roles are not in alphabetical order, or a role is listed twice.",

@@ -36,6 +36,7 @@ from consilium.appkit.cli.signing import Made, Signer, anybody, committed, insti
 from consilium.cli.context.custodians import custodian_targets, custodians
 from consilium.cli.context.nodes import Target, node_config, target, wallet_passphrase
 from consilium.cli.identity import lost_keys, managed, offline_keys, online_keys, protect, renewal
+from consilium.cli.identity.enrolment import enrolment_phrase
 from consilium.cli.identity.staff import note_name
 from consilium.client import wallet as wallets
 from consilium.client.operations.identity import identity
@@ -165,7 +166,7 @@ async def enrol(
             "contract.founding_only",
             "institutions cannot be enrolled with this command: they are created in the genesis",
         )
-    kind = cast(EnrolledKind, role.value)
+    kind, phrase = cast(EnrolledKind, role.value), await enrolment_phrase(session, newcomer)
     if isinstance(newcomer, Wallet):
         newcomer_id, did = await records.enrol(session, kind, newcomer), newcomer.did
     else:
@@ -175,7 +176,7 @@ async def enrol(
         await asyncio.to_thread(note_name, chosen, newcomer_id, name)
     return Answer(
         {"identity": newcomer_id.hex(), "did": did, "role": role.value},
-        f"{role.value} {newcomer_id.hex()} is enrolled",
+        f"{role.value} {newcomer_id.hex()} {phrase}",
     )
 
 

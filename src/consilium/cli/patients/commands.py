@@ -25,6 +25,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, institution, person, signed
 from consilium.cli.context.institutions import AgreeingParty, connect_institutions, institution_targets
 from consilium.cli.context.nodes import Target, node_config, target
+from consilium.cli.identity.enrolment import enrolment_phrase
 from consilium.cli.patients import linking, tag_keys
 from consilium.client.operations.identity import patients
 from consilium.client.operations.identity.patients import Found, Member, Shown
@@ -76,8 +77,9 @@ def _read_signup_code(
 @signed(by=institution)
 async def enrol(session: Session, code: Annotated[dict[str, str], Made(_read_signup_code)]) -> Answer:
     """Enrol a patient who created a wallet in the portal, using the sign-up code that the portal shows."""
+    phrase = await enrolment_phrase(session, code)
     patient_hex = (await records.enrol_signed(session, code)).hex()
-    return Answer({"identity": patient_hex}, f"patient {patient_hex} is enrolled")
+    return Answer({"identity": patient_hex}, f"patient {patient_hex} {phrase}")
 
 
 @app.command("wallets", epilog=example("consilium patients wallets --node demo/node-0"))

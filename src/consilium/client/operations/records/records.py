@@ -46,6 +46,7 @@ from consilium.contracts.people import identity as identities
 from consilium.contracts.records import records, tombstones
 from consilium.contracts.registry import operation
 from consilium.contracts.writing.segments import SEGMENT_RECORDS_MAX
+from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import (
     Operation,
@@ -227,7 +228,8 @@ async def enrol_signed(
         The identity's id, also if this institution had already enrolled it.
 
     Raises:
-        Refused: `codec.malformed`, `identity.bad_proof`.
+        Refused: `codec.malformed`, `identity.bad_proof`, or `identity.key_taken` if the identity exists with another
+            kind, sponsor or encryption key.
     """
     try:
         key, encryption_key, proof = (bytes.fromhex(signed[name]) for name in SIGNED_ENROLMENT_FIELDS)
@@ -236,7 +238,14 @@ async def enrol_signed(
             "codec.malformed", f"an enrolment must have {', '.join(SIGNED_ENROLMENT_FIELDS)}, in hexadecimal"
         ) from None
     enrol_operation = operation("identity.enrol", identities.Enrol(kind, key, encryption_key, proof))
-    return await _enrol(session, kind, identity_of(key), enrol_operation)
+    digest = identities.enrolment_digest(
+        chain_id=session.chain_id, sponsor=session.identity, kind=kind, key=key, encryption_key=encryption_key
+    )
+    if not verify(key, digest, proof):
+        raise Refused(
+            "identity.bad_proof", f"expected the role {kind} and the sponsor {session.identity.hex()}"
+        )
+    return await _enrol(session, kind, identity_of(key), enrol_operation, encryption_key)
 
 
 async def _enrol(
@@ -244,6 +253,7 @@ async def _enrol(
     identity_kind: identities.EnrolledKind,
     new_identity_id: bytes,
     enrol_operation: Operation,
+    encryption_key: bytes | None = None,
 ) -> bytes:
     existing_identity = await session.state(identities.IDENTITIES, new_identity_id)
     if existing_identity is None:
@@ -258,6 +268,8 @@ async def _enrol(
                 raise
     if (existing_identity.kind, existing_identity.sponsor) != (identity_kind, session.identity):
         raise Refused("identity.key_taken", new_identity_id.hex())
+    if encryption_key not in (None, existing_identity.encryption_key):
+        raise Refused("identity.key_taken", f"{new_identity_id.hex()} has another encryption key")
     return new_identity_id
 
 

@@ -8,6 +8,7 @@ from typing import Any, cast
 import pytest
 from hypothesis import given, strategies as st
 
+from consilium.cli.identity.enrolment import enrolment_phrase
 from consilium.client import session
 from consilium.client.custody import fanout
 from consilium.client.operations.records import records as recording
@@ -44,6 +45,43 @@ async def care() -> AsyncIterator[MemoryNetwork]:
 async def admitted(care: MemoryNetwork) -> MemoryNetwork:
     await care.admit_petra()
     return care
+
+
+def request_of(care: MemoryNetwork, wallet: Wallet, encryption_key: bytes) -> dict[str, str]:
+    digest = identity.enrolment_digest(
+        chain_id=care.north.chain_id,
+        sponsor=care.north.identity,
+        kind="patient",
+        key=wallet.signing.public,
+        encryption_key=encryption_key,
+    )
+    fields = {
+        "key": wallet.signing.public,
+        "encryption_key": encryption_key,
+        "proof": wallet.signing.sign(digest),
+    }
+    return {name: value.hex() for name, value in fields.items()}
+
+
+async def test_a_request_with_the_wrong_role_commits_no_transaction(care: MemoryNetwork) -> None:
+    request = request_of(care, care.petra, care.petra.encryption_public)
+    height = (await care.north.rpc.status())["height"]
+    with pytest.raises(Refused, match="expected the role practitioner") as refused:
+        await recording.enrol_signed(care.north, request, "practitioner")
+    assert "--role" in refused.value.entry.remedy
+    assert (await care.north.rpc.status())["height"] == height
+
+
+async def test_only_the_same_valid_request_can_be_repeated(care: MemoryNetwork) -> None:
+    request = request_of(care, care.petra, care.petra.encryption_public)
+    for phrase in ("is enrolled", "was already enrolled"):
+        assert await enrolment_phrase(care.north, request) == phrase
+        assert await recording.enrol_signed(care.north, request) == care.petra.identity
+    with pytest.raises(Refused, match=r"identity\.bad_proof"):
+        await recording.enrol_signed(care.north, request | {"proof": "00" * 64})
+    other_request = request_of(care, care.petra, Wallet.create("other").encryption_public)
+    with pytest.raises(Refused, match="has another encryption key"):
+        await recording.enrol_signed(care.north, other_request)
 
 
 def code_of(refused: pytest.ExceptionInfo[Refused]) -> str:
