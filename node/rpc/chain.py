@@ -7,6 +7,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.rpc.values import CursorText
+from consilium.ledger.errors import Refused
 from consilium.node.rpc.chain_values import EventList
 from consilium.node.rpc.dispatch import Context, Empty, Method
 from consilium.node.rpc.params import BlockParams, EventsParams, Height, TransactionParams, cursor_of
@@ -39,6 +40,10 @@ async def block(context: Context, params: BlockPageParams) -> Any:
 
 
 async def transaction(context: Context, params: TransactionParams) -> Any:
+    if bytes(params.id) == context.api.genesis.chain_id:  # The events of the genesis have this id.
+        raise Refused(
+            "transaction.unknown", "this is the id of the genesis, which `consilium chain block 0` shows"
+        )
     return await context.api.chain.transaction(await context.api.transaction(bytes(params.id)))
 
 

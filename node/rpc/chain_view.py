@@ -159,9 +159,7 @@ class ChainView:
         )
 
     def _read_transaction(self, committed: Committed, names: values.Names) -> values.TransactionDetails:
-        transaction = self._transactions_by_id(committed.height).get(committed.id)
-        if transaction is None:
-            raise Refused("transaction.unknown", f"{committed.id.hex()} is the genesis; see block 0")
+        transaction = self._transactions_by_id(committed.height)[committed.id]
         return values.TransactionDetails(
             id=Hex32(committed.id),
             height=committed.height,

@@ -61,6 +61,11 @@ def _types() -> _Types:
     return _Types(bodies, results, events)
 
 
+def is_event_kind(name: str) -> bool:
+    """Return whether an installed contract declares events of this kind."""
+    return name in _types().events
+
+
 def decode_body(operation_name: str, raw: bytes) -> list[Field] | None:
     """Return the fields of an operation's body, or None if no installed contract can read it."""
     return _decode(_types().bodies.get(operation_name, ()), raw)

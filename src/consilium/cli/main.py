@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from functools import partial
 from importlib import import_module
 from io import TextIOWrapper
-from typing import TYPE_CHECKING, Annotated, Any, cast
+from typing import TYPE_CHECKING, Annotated, Any, Final, cast
 
 import typer
 
@@ -28,6 +28,8 @@ from consilium.runtime.hardening import disable_core_dumps, occupy_standard_stre
 
 if TYPE_CHECKING:
     from consilium.appkit.cli.nodes import Node
+
+CHAIN_COMMANDS: Final = ("block", "blocks", "events", "mempool", "peers", "transaction", "validators")
 
 
 class Consilium(Commands):
@@ -52,6 +54,12 @@ class Consilium(Commands):
 
         all_commands: Any = LazyCommands({**commands, **summaries_by_name}, load)  # typer only reads it
         super().__init__(commands=all_commands, **settings)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Find a command, or point to `consilium chain` if that group has it."""
+        if args[0] in CHAIN_COMMANDS and args[0] not in self.commands and not ctx.resilient_parsing:
+            ctx.fail(f"No such command {args[0]!r}. Did you mean `consilium chain {args[0]}`?")
+        return super().resolve_command(ctx, args)
 
 
 def _load_group(name: str) -> typer.Typer:

@@ -81,10 +81,7 @@ def test_both_spellings_of_a_missing_node_get_the_same_explanation(command, tmp_
 
 @pytest.mark.integration
 def test_a_folder_in_place_of_a_file_is_named_as_such(tmp_path):
-    assert (
-        run("network", "show", tmp_path)[1]["error"]["detail"]
-        == f"{tmp_path} is a folder, but a file is needed"
-    )
+    assert run("plan", tmp_path)[1]["error"]["detail"] == f"{tmp_path} is a folder, but a file is needed"
 
 
 @pytest.mark.parametrize("name", ["missing", "."])
@@ -98,3 +95,19 @@ def test_a_saved_access_list_names_the_reader():
     resolver.know([KnownName(clinic, "St. Anna", "its own node")])
     assert resolver.name_and_id(clinic) == f"St. Anna, {clinic.hex()}"
     assert resolver.name_and_id(stranger) == stranger.hex()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["peers"], "`consilium chain peers`"),
+        (["block", "5"], "`consilium chain block`"),
+        (["validators"], "`consilium chain validators`"),
+        (["inspect", "ab" * 32], "`consilium chain transaction abab"),
+        (["network", "show", "."], "`consilium chain validators`"),
+        (["chain", "transaction", "abcdef12", "--node", "."], "only if a table in a terminal has shown"),
+    ],
+)
+def test_a_guess_at_a_chain_command_gets_advice(arguments, expected):
+    exit_code, result = run(*arguments)
+    assert (exit_code, expected in json.dumps(result)) == (2, True)

@@ -242,6 +242,8 @@ def _bad_value(text: str, size_bytes: int, value_label: str, suggestions_text: s
     if suggestions_text:
         return Refused("cli.bad_value", f"{text[:100]!r}: unknown name{suggestions_text}")
     preamble = "unknown name or id prefix; in full, " if may_be_known(text, size_bytes) else ""
+    if preamble and size_bytes != ID_BYTES:
+        preamble = "a prefix works only if a table in a terminal has shown its id; in full, "
     return Refused(
         "cli.bad_value", f"{text[:100]!r}: {preamble}{value_label} has {2 * size_bytes} hexadecimal digits"
     )

@@ -62,6 +62,10 @@ def _inspect_file(source: str) -> dict[str, Any]:
         with Path(source).open("rb") as file:
             return files.inspect(file)
     except OSError as error:
+        if re.fullmatch(r"[0-9a-fA-F]{64}", source):
+            raise Refused(
+                "cli.unreadable", f"no such file; try `consilium chain transaction {source}`"
+            ) from None
         raise Refused("cli.unreadable", f"{source}: {error.strerror}") from None
 
 

@@ -152,6 +152,9 @@ def _founder(name_or_id: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
 @reported
 def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The genesis file.")]) -> None:
     """Show a genesis file's chain id, start time, founders and settings."""
+    if genesis_file.is_dir():
+        advice = "for a node, run `consilium chain validators` or `consilium chain peers`"
+        raise Refused("config.unreadable", f"{genesis_file} is a folder, but a file is needed; {advice}")
     genesis = ceremony.read_genesis(genesis_file)
     roles = terms.roles_in(genesis)
     genesis_settings = terms.settings_in(genesis)

@@ -19,7 +19,7 @@ from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.output import Answer, Report, example, one_line, plural, sheet, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported_lookup
-from consilium.appkit.ledger_decoding import is_time
+from consilium.appkit.ledger_decoding import is_event_kind, is_time
 from consilium.cli.context.nodes import target
 from consilium.client.rpc.values import Cursor
 from consilium.ledger.errors import Refused
@@ -108,6 +108,8 @@ def blocks(
         _follow(report, node, "chain.blocks", params, advance, lambda block, _: _block_row(block, long))
         return None
     page = _call(node, "chain.blocks", **params)
+    if not page["blocks"]:
+        raise Refused("chain.unknown_height", f"the node has no block {from_height}")
     return Answer(page, table("Blocks", BLOCK_COLUMNS, [_block_row(block, long) for block in page["blocks"]]))
 
 
@@ -149,7 +151,7 @@ def transaction(
     details = _call(node, "chain.transaction", id=transaction_id.hex())
     outcome = details["code"]
     if details["failed"] is not None:
-        outcome += f" in operation {details['failed'] + 1}"
+        outcome += f" in operation {details['failed']}"
     fields = {name: details[name] for name in ("id", "height", "time_ms", "sender", "key", "certified")}
     fields["outcome"] = ": ".join(filter(None, (outcome, details["detail"])))
     sections = [("Transaction", fields), *_operation_sections(details["operations"])]
@@ -164,7 +166,7 @@ def transaction(
 
 
 def _operation_sections(operations: Sequence[Json]) -> Iterator[tuple[str, Json]]:
-    for number, operation in enumerate(operations, 1):
+    for number, operation in enumerate(operations):
         body = (
             {"body": "no installed contract can read it"} if operation["body"] is None else operation["body"]
         )
@@ -215,6 +217,11 @@ def events(
     long: options.Long = False,
 ) -> Answer | None:
     """List events, oldest first. `--json` includes their decoded data."""
+    for kind in kinds or ():  # The node may have an application that this machine lacks.
+        if not is_event_kind(kind) and not _call(node, "chain.events", kinds=[kind], limit=1)["events"]:
+            raise Refused(
+                "cli.bad_value", f"--kind {kind[:100]!r} is not a kind of event, such as identity.enrolled"
+            )
     if follow and after is None:
         after = str(Cursor(_call(node, "node.status")["height"] + 1, -1))
     params = {"after": after, "kinds": kinds or None, "subject": subject and subject.hex(), "limit": limit}
@@ -247,7 +254,7 @@ def validators(
     node: options.Node,
     height: Annotated[
         int | None,
-        option("--height N", "Show the validators of this block.", min=0, show_default="the current ones"),
+        option("--height N", "Show the validators of this block.", min=0, show_default="the next block"),
     ] = None,
     long: options.Long = False,
 ) -> Answer:
@@ -255,7 +262,8 @@ def validators(
     listing = _call(node, "chain.validators", height=height)
     tolerance = {} if height is not None else _call(node, "node.status").get("fault_tolerance", {})
     rows = [[one_line(entry["name"]), entry["key"], entry["institution"]] for entry in listing["validators"]]
-    title = f"Validators at height {listing['height']}, of which {listing['quorum']} must agree"
+    block_name = f"the next block ({listing['height']})" if height is None else f"block {height}"
+    title = f"Validators of {block_name}, of which {listing['quorum']} must agree"
     if tolerance.get("failures_tolerated") is None:
         return Answer(listing, table(title, ("name", "key", "institution"), rows))
     reasons = {validator["key"]: validator["reason"] for validator in tolerance["missing_votes"]}
@@ -335,12 +343,12 @@ def _named(text: str, result: Json, is_long: bool) -> str:
 
 
 def _flatten(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yield a decoded value as rows with dotted names, such as `records.1.digest`."""
+    """Yield a decoded value as rows with dotted names, such as `records.0.digest`."""
     if isinstance(value, dict | list) and value:
-        for name, member in value.items() if isinstance(value, dict) else enumerate(value, 1):
+        for name, member in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _flatten(member, f"{path}.{name}" if path else str(name))
     elif isinstance(value, int) and is_time(path, value):
-        yield path, when(value)
+        yield path.removesuffix("_ms"), when(value)
     else:
         text = one_line(value) if isinstance(value, str) else json.dumps(value)
         yield path, text if len(text) <= VALUE_CHARS_MAX else f"{text[:VALUE_CHARS_MAX]}…"
