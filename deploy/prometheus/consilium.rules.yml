@@ -40,6 +40,15 @@ groups:
           remedy: "`consilium top DIR` shows which peers are offline. Contact them. If all are offline, check this machine's network."
           page: docs/guides/operators/running.md#diagnose-problems
 
+      - alert: ConsiliumToleranceReduced
+        expr: consilium_failures_tolerated < consilium_failures_tolerated_max
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} reports that the network can survive {{ $value }} more failures, fewer than its size allows"
+          remedy: "`consilium chain validators --node DIR` shows which validators do not vote or cannot reach each other. Contact them."
+          page: docs/guides/operators/chain.md#see-how-many-failures-the-network-can-survive
+
       - alert: ConsiliumDiskNearlyFull
         expr: consilium_disk_warning > 0
         for: 1m

@@ -138,6 +138,7 @@ class FaultToleranceWatch:
             risk = f"{outlook}, because {' and '.join(causes[:LISTED_NAMES_MAX])}"
         return {
             "failures_tolerated": tolerated_count,
+            "failures_tolerated_max": len(validators.keys) - validators.quorum,
             "missing_votes": [
                 {"name": self._name(key), "key": key.hex(), "reason": reason}
                 for key, reason in reasons.items()

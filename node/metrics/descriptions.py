@@ -34,6 +34,7 @@ SERIES: Final[dict[str, str]] = {
     "consilium_view_changes": "View changes that this node requested.",
     "consilium_failures_tolerated": "How many more validators may fail before the chain halts. Only a validator "
     "reports it. At 0, `consilium chain validators` says why.",
+    "consilium_failures_tolerated_max": "How many validators may fail if all are working and connected.",
     "consilium_votes_missing": "1 for each `validator` that is not connected to this one, or that is connected but "
     "does not vote.",
     "consilium_peers_connected": "Peers with both channels open.",

@@ -23,6 +23,8 @@ class FaultToleranceCollector(Collector):
         if status["failures_tolerated"] is None:
             return
         yield GaugeMetricFamily(*describe("consilium_failures_tolerated"), value=status["failures_tolerated"])
+        most_failures = status["failures_tolerated_max"]
+        yield GaugeMetricFamily(*describe("consilium_failures_tolerated_max"), value=most_failures)
         missing_votes = GaugeMetricFamily(*describe("consilium_votes_missing"), labels=["validator"])
         for name, count in Counter(validator["name"] for validator in status["missing_votes"]).items():
             missing_votes.add_metric([name], count)

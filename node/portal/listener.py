@@ -132,7 +132,9 @@ def private_methods(
                 raise Refused("rpc.unknown_method", f"{method.name} needs the node's bearer token")
             return await listener_method.handler(context, params)
 
-        return replace(listener_method or method, handler=handler)
+        return replace(
+            listener_method or method, handler=handler, is_hidden_without_token=not listener_method
+        )
 
     return {name: private(method) for name, method in methods.items()}
 

@@ -120,6 +120,8 @@ class Method:
     timeout_s: float = METHOD_TIMEOUT_S
     waits: bool = False
     """Whether the method long-polls. Such calls cannot use the capacity reserved for other methods."""
+    is_hidden_without_token: bool = False
+    """Whether the handler tells a caller without the token that the method is unknown."""
 
 
 class Dispatcher:

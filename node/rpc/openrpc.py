@@ -24,6 +24,25 @@ BASIC_METHODS: Final = (
 )
 """The methods that an ordinary client needs. The document lists them first, with the tag `basic`."""
 
+_DESCRIPTIONS: Final = {
+    "after": 'Begin after this cursor, by default at the first event. A subscription also accepts "now".',
+    "certified": "Whether to wait until the next block certifies the result, which a receipt needs.",
+    "did": "A did:consilium identifier, or the did:key of a signing key.",
+    "for_outsider": "Answer as if the caller lacked the node's token. Only the kind `state` accepts it.",
+    "height": "A block's height, by default the newest. Of the receipts, only the kind `state` accepts it.",
+    "id": "The transaction's id, in hexadecimal.",
+    "key": "A state key, in hexadecimal. Of the receipts, only the kind `state` accepts it, and requires it.",
+    "kind": "What to prove: an outcome (`verdict`), inclusion in a block (`transaction`) or a value (`state`).",
+    "kinds": "Return only events of these kinds, such as identity.enrolled.",
+    "limit": "The most events to return.",
+    "since": "For every kind, the height of a trusted header at which the proof starts, by default the genesis.",
+    "subject": "Return only events about this identity or object.",
+    "timeout_ms": "How long to wait, in milliseconds.",
+    "token": "A signed token that identifies a caller who lacks the node's bearer token.",
+    "transaction": "The transaction's id. The kinds `verdict` and `transaction` require it, and `state` rejects it.",
+    "transactions": "The signed transactions, each in base64.",
+}
+"""The descriptions of the basic methods' parameters."""
 _REFERENCE_PREFIX: Final = "#/components/schemas/"
 
 Schema = dict[str, Any]
@@ -50,9 +69,9 @@ def openrpc_document(methods: Mapping[str, Method]) -> dict[str, Any]:
                 "summary": methods[name].summary,
                 "tags": [{"name": "basic"}] if name in BASIC_METHODS else [],
                 "paramStructure": "by-name",
-                "params": _parameters([components[component] for component in component_names]),
+                "params": _parameters(name, [components[component] for component in component_names]),
                 "result": {"name": "result", "schema": schemas_by_type[result_types[name]]},
-                "x-privileged": methods[name].privileged,
+                "x-privileged": methods[name].privileged or methods[name].is_hidden_without_token,
                 "x-websocket": methods[name].websocket,
             }
         )
@@ -70,7 +89,7 @@ def openrpc_document(methods: Mapping[str, Method]) -> dict[str, Any]:
     }
 
 
-def _parameters(variants: Sequence[Schema]) -> list[dict[str, Any]]:
+def _parameters(method_name: str, variants: Sequence[Schema]) -> list[dict[str, Any]]:
     """List a method's parameters, the required ones first.
 
     OpenRPC cannot express alternative sets of parameters, so a parameter is required only if every set requires it.
@@ -84,6 +103,7 @@ def _parameters(variants: Sequence[Schema]) -> list[dict[str, Any]]:
         parameters.append(
             {
                 "name": name,
+                **({"description": _DESCRIPTIONS[name]} if method_name in BASIC_METHODS else {}),
                 "required": all(name in variant["required"] for variant in variants),
                 "schema": schemas[0] if len(schemas) == 1 else {"anyOf": schemas},
             }

@@ -92,6 +92,7 @@ class FaultTolerance(TypedDict):
     """How many more validators may fail before the chain halts. Only a validator can tell."""
 
     failures_tolerated: int | None
+    failures_tolerated_max: NotRequired[int]
     missing_votes: list[MissingVote]
     broken_links: list[list[str]]
     risk: str

@@ -67,13 +67,14 @@ async def test_the_commands_show_what_a_transaction_did_only_to_a_holder_of_the_
         assert (operation["body"]["key"], operation["result"]) == (ada.signing.public.hex(), event["data"])
         assert (details["sender"], details["events"]) == (hospital.identity.hex(), [event])
         assert "sender node-0" in text
-        assert "Operation 1: identity.enrol" in text
+        assert "Operation 0: identity.enrol" in text
+        assert (" time " in text, "_ms" in text) == (True, False)
 
         assert (
             f"{event['transaction']} node-0 identity.enrol ok"
             in (await chain(cluster, "block", details["height"]))[1]
         )
-        assert "Operation 1: identity.found" in (await chain(cluster, "block", 0))[1]
+        assert "Operation 0: identity.found" in (await chain(cluster, "block", 0))[1]
         page, _ = await chain(cluster, "blocks", "--from", details["height"], "--limit", 1)
         assert [(block["transaction_count"], block["proposer_name"]) for block in page["blocks"]] == [
             (1, "node-0")
@@ -81,13 +82,24 @@ async def test_the_commands_show_what_a_transaction_did_only_to_a_holder_of_the_
         assert (await rpc.call("block.get"))["height"] > details["height"]
         assert (await chain(cluster, "validators", "--height", 1))[0]["validators"][0]["name"] == "node-0"
 
+        assert "Validators of the next block" in (await chain(cluster, "validators"))[1]
+        genesis_event = (await chain(cluster, "events", "--limit", 1))[0]["events"][0]
+        for arguments, exit_code, expected in (
+            (("events", "--kind", "identity.enrolled", "--kind", "nonsense"), 2, "'nonsense' is not a kind"),
+            (("blocks", "--from", 9999), 1, "no block 9999"),
+            (("transaction", genesis_event["transaction"]), 1, "consilium chain block 0"),
+        ):
+            words = ("chain", *arguments, "--json", "--node", cluster.nodes[0].path)
+            assert expected in await run(*words, exit_code=exit_code)
+        assert (await chain(cluster, "events", "--kind", "keys.replaced"))[0]["events"] == []
+
         with pytest.raises(RefusedByLedger):
             await hospital.submit([Operation("no.such\x1b[2J", b"\x90")])
         page, _ = await chain(cluster, "blocks")
         height = max(block["height"] for block in page["blocks"] if block["transaction_count"])
         (rejected,) = (await chain(cluster, "block", height))[0]["transactions"]
         _, text = await chain(cluster, "transaction", rejected["id"])
-        assert "transaction.unknown_operation in operation 1" in text
+        assert "transaction.unknown_operation in operation 0" in text
         assert "\x1b" not in text
 
         async with RpcClient(rpc_url(cluster.nodes[0].config())) as stranger:
@@ -134,6 +146,7 @@ async def test_every_validator_is_at_risk_while_two_cannot_reach_each_other():
             async with aiohttp.ClientSession() as http, http.get(f"{url}/metrics") as response:
                 return await response.text()
 
+        await cluster.wait_level()  # A validator that misses a block in transit is reported as not voting.
         for pair in ((1, 2), (2, 1)):
             cluster._network._links[pair].cut()
         await wait_for_tolerance(0)
@@ -142,6 +155,7 @@ async def test_every_validator_is_at_risk_while_two_cannot_reach_each_other():
         assert headline.endswith(("node-1 cannot reach node-2", "node-2 cannot reach node-1"))
         assert "healthy" not in await run("cluster", "status", cluster.nodes[0].path.parent, exit_code=1)
         assert "consilium_failures_tolerated 0.0" in await metrics(0)
+        assert "consilium_failures_tolerated_max 1.0" in await metrics(0)
         assert 'consilium_votes_missing{validator="node-2"} 1.0' in await metrics(1)
 
         cluster.heal()

@@ -49,5 +49,7 @@ def _everything() -> Metrics:
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.repair(RepairReport()._asdict)
     metrics.register_failures(lambda: 0, lambda: 0)
-    metrics.fault_tolerance(lambda: {"failures_tolerated": 1, "missing_votes": [{"name": "east"}]})
+    metrics.fault_tolerance(
+        lambda: {"failures_tolerated": 1, "failures_tolerated_max": 1, "missing_votes": [{"name": "east"}]}
+    )
     return metrics

@@ -42,7 +42,9 @@ def everything() -> Metrics:
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.register_failures(lambda: 0, lambda: 0)
-    metrics.fault_tolerance(lambda: {"failures_tolerated": 1, "missing_votes": [{"name": "east"}]})
+    metrics.fault_tolerance(
+        lambda: {"failures_tolerated": 1, "failures_tolerated_max": 2, "missing_votes": [{"name": "east"}]}
+    )
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     return metrics
 

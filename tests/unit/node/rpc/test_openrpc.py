@@ -10,6 +10,7 @@ from consilium.contracts.people.identity import addition_digest, enrolment_diges
 from consilium.contracts.people.preferences import Preferences
 from consilium.ledger import codec, transaction
 from consilium.ledger.crypto import SigningKey, Tag
+from consilium.node.portal.listener import PACKED, portal_methods, private_methods
 from consilium.node.portal.remote_members import member_methods
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.openrpc import BASIC_METHODS, openrpc_document
@@ -28,6 +29,24 @@ def test_every_method_has_a_result_type():
 def test_every_reference_of_the_document_resolves():
     references = set(re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(DOCUMENT)))
     assert references == DOCUMENT["components"]["schemas"].keys()
+
+
+def test_under_require_token_the_packed_methods_need_the_token():
+    private_document = openrpc_document(private_methods(portal_methods(None, None)))
+    for document, expected in ((DOCUMENT, False), (private_document, True)):
+        needs_token = {method["name"]: method["x-privileged"] for method in document["methods"]}
+        assert [needs_token[name] for name in (*PACKED, "state.get")] == [expected, expected, False]
+
+
+def test_the_basic_methods_describe_their_parameters():
+    descriptions = {
+        (method["name"], parameter["name"]): parameter["description"]
+        for method in DOCUMENT["methods"][: len(BASIC_METHODS)]
+        for parameter in method["params"]
+    }
+    assert "`verdict` and `transaction` require it" in descriptions["receipt.get", "transaction"]
+    for name in ("key", "height", "for_outsider"):
+        assert "nly the kind `state`" in descriptions["receipt.get", name]
 
 
 def test_the_schemas_reject_a_wrong_call():
