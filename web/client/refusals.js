@@ -1266,6 +1266,7 @@ export default {
   "trials.bad_text": ["A name, a value or a reason is missing, too long, or not plain text.", "The message names the field and its limit."],
   "trials.broken_trail": ["The site's data does not match its audit trail on the ledger, or entries are missing.", "Ask the site for the batch that the message names. Do not analyse the data until it is complete."],
   "trials.call_over": ["The deadline to answer this invitation has passed.", "Ask the institution that invited you whether the trial is still recruiting."],
+  "trials.code_not_current": ["This participant code has been replaced, or does not count yet.", "Run `consilium trials mine` to see what the code can do."],
   "trials.elsewhere": ["This person is in a trial that excludes this one, or has not completed its washout period.", "The message names the trial and the number of days required."],
   "trials.enrolled_already": ["This person is or was enrolled in the trial, possibly at another site.", "A person can be enrolled only once. Ask them about it; the sponsor has the list of sites."],
   "trials.entered_already": ["This data item has already been entered for the participant.", "Change it with `consilium trials correct` and a reason. Give a repeated measurement its own name."],

@@ -37,6 +37,11 @@ BROKEN_TRAIL: Final = Refusal(
     "The site's data does not match its audit trail on the ledger, or entries are missing.",
     "Ask the site for the batch that the message names. Do not analyse the data until it is complete.",
 )
+CODE_NOT_CURRENT: Final = Refusal(
+    "trials.code_not_current",
+    "This participant code has been replaced, or does not count yet.",
+    "Run `consilium trials mine` to see what the code can do.",
+)
 ELSEWHERE: Final = Refusal(
     "trials.elsewhere",
     "This person is in a trial that excludes this one, or has not completed its washout period.",
@@ -97,6 +102,7 @@ REFUSALS: Final = declared(
     BAD_FILE,
     BAD_TEXT,
     BROKEN_TRAIL,
+    CODE_NOT_CURRENT,
     ELSEWHERE,
     ENTERED_ALREADY,
     NAME_TAKEN,

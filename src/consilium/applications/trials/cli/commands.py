@@ -28,6 +28,7 @@ MODULES: Final = {
         "renew",
         "leave",
         "veto",
+        "replace-code",
         "lookups",
         "unlink",
     ),

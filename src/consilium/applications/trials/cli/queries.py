@@ -8,6 +8,7 @@ from typing import Annotated, Any
 from consilium.appkit import (
     Answer,
     Node,
+    Report,
     anybody,
     argument,
     committed,
@@ -35,6 +36,7 @@ from consilium.applications.trials.client import (
 )
 from consilium.applications.trials.contract import documents, version_2
 from consilium.applications.trials.contract.trial import drawing_of
+from consilium.applications.trials.errors import CODE_NOT_CURRENT
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key, random_draw
 from consilium.client import Session, carry, write_new
@@ -224,6 +226,9 @@ async def mine(session: Session, code: CodeArgument) -> Answer:
             f"This code is no longer valid. Another code has signed form {participant.form} for you. If you did not "
             "ask for a new code, tell the trial's ethics committee."
         )
+        if await queries.is_old_key(session, participant_id, key.signing.public):
+            json_output["can_leave"] = True
+            message += " This code can still end your consent and withdraw you: run `consilium trials leave`."
         return Answer(json_output, message)
     if current_form is not None and current_form.form != participant.form:
         document_digest = forms[current_form.form].document.hex()
@@ -288,6 +293,31 @@ async def veto(session: Session, code: CodeArgument) -> Answer:
     return Answer(committed(transaction), "the new code is cancelled, and your code stays valid")
 
 
+@app.command(
+    "replace-code", epilog=example("consilium trials replace-code TRIAL-… --node https://node.example")
+)
+@unsigned
+async def replace_code(session: Session, report: Report, code: CodeArgument) -> Answer:
+    """Replace your participant code with a new one that your site never sees. Run this on your own computer.
+
+    The old code can then only withdraw you from the trial.
+    """
+    key, new_key = participant_key.read(code), participant_key.new()
+    participant_id, participant = await queries.participant_for_key(session, key)
+    if key.signing.public != participant.key:
+        raise CODE_NOT_CURRENT(participant_id.hex())
+    until_ms = await session.tip_ms() + DAY_MS
+    signed_replacement = key.replace_key(
+        session.chain_id, new_key.signing.public, until_ms=until_ms, participant=participant_id
+    )
+    # The replacement may commit although the node's answer is lost.
+    report.note(f"If this command fails, keep both codes and try them with `trials mine`: {new_key.code}")
+    transaction = await carry(session.rpc, [signed_replacement])
+    return Answer(
+        {"code": new_key.code, **committed(transaction)}, f"Your new private participant code: {new_key.code}"
+    )
+
+
 @app.command("leave", epilog=example("consilium trials leave TRIAL-… --node https://node.example"))
 @unsigned
 async def leave(session: Session, code: CodeArgument) -> Answer:
@@ -301,7 +331,9 @@ async def leave(session: Session, code: CodeArgument) -> Answer:
         return Answer(
             {"left_ms": participant.since_ms}, f"you left the trial at {when(participant.since_ms)}"
         )
-    signed_withdrawal = key.leave(
+    is_old_key = await queries.is_old_key(session, participant_id, key.signing.public)
+    sign_withdrawal = key.leave_with_old_key if is_old_key else key.leave
+    signed_withdrawal = sign_withdrawal(
         session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=participant_id
     )
     transaction = await carry(session.rpc, [signed_withdrawal])

@@ -115,7 +115,8 @@ async def consent(
 ) -> Answer:
     """Record a participant's consent to the current form at the site.
 
-    They receive a participant code with which they can sign a newer form, or leave, from anywhere.
+    They receive a participant code with which they can sign a newer form, or leave, from anywhere. Tell them
+    that `consilium trials replace-code` gives them a code that your site never sees.
     """
     if patient is not None:
         await require_linkable(session, patient)

@@ -448,6 +448,38 @@ async def veto(session: Session, signed: Carried[version_2.Veto]) -> Committed:
     return await _relay(session, signed)
 
 
+async def replace_key(session: Session, signed: Carried[version_2.ReplaceKey]) -> Committed:
+    """Relay a participant's own replacement of their key. Any network member can do this.
+
+    Args:
+        signed: The replacement that the participant signed with their current key.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.taken`, `carried.*`, and as `Session.submit`.
+    """
+    await _dry_run(session, "replace_key", signed.body)
+    return await _relay(session, signed)
+
+
+async def leave_with_old_key(session: Session, signed: Carried[version_2.LeaveWithOldKey]) -> Committed:
+    """Relay a withdrawal that a participant signed with a replaced key. Any network member can do this.
+
+    Args:
+        signed: The withdrawal that the participant signed.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.left`, `carried.*`, and as `Session.submit`.
+    """
+    await _dry_run(session, "leave_with_old_key", signed.body)
+    return await _relay(session, signed)
+
+
 async def discharge(session: Session, participant: bytes) -> Committed:
     """Withdraw a participant, as their site.
 

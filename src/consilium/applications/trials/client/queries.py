@@ -121,6 +121,16 @@ async def waiting_replacement(session: Session, participant_id: bytes) -> versio
     return replacement if replacement is not None and await session.tip_ms() < replacement.ready_ms else None
 
 
+async def is_old_key(session: Session, participant_id: bytes, key: bytes) -> bool:
+    """Return whether a participant's key has been replaced, but can still withdraw them."""
+    # The stored key comes first, because completing a replacement moves it to the old keys.
+    stored_participant = await session.state(participants.PARTICIPANTS, participant_id)
+    if (await participant(session, participant_id)).key == key:
+        return False
+    is_stored_key = stored_participant is not None and stored_participant.key == key
+    return is_stored_key or await session.state(version_2.OLD_KEYS, participant_id, key) is not None
+
+
 async def participant(session: Session, participant_id: bytes, *, is_for_site: bool = False) -> Participant:
     """Return a participant as `find_participants` does. Raises `trials.no_consent` if they never consented."""
     (ledger_participant,) = await find_participants(session, [participant_id], is_for_site=is_for_site)

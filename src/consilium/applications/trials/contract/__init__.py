@@ -8,7 +8,7 @@ These modules are all part of the deterministic contract:
     randomisation  seeds, the allocation list's root, allocations, unblinding and interim lists
     data           data batches, the data lock, reports and adverse reactions
     recruitment    feasibility counts, invitations and responses
-    version_2      the waiting period and the veto of a participant's new key
+    version_2      the replacement of a participant's key, with its waiting period and veto
 
 No personal data is on the chain. A participant is a key created for one trial, and their data is encrypted.
 Contracts have no timers, so deadlines are evaluated when they are read.

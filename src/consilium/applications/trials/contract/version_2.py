@@ -2,7 +2,9 @@
 
 Suppose that a site reports Ada's code as lost, and submits a consent with a new key. That consent and key count only
 after the network's waiting period for account recoveries. Until then her old key can veto them, and either key can
-withdraw her from the trial.
+withdraw her from the trial. She may not notice in time, so her old key can still withdraw her afterwards.
+
+The site generates her first key and could keep a copy, so she can also replace her key herself.
 
 Contracts have no timers, so the next operation on the participant stores a replacement whose waiting period has
 ended. Clients apply `as_of` to see the same result earlier.
@@ -26,9 +28,17 @@ from consilium.applications.trials.contract.participants import (
     Participant,
     Participation,
 )
-from consilium.applications.trials.contract.trial import UNKNOWN, Number, Told, require_open, require_sender
+from consilium.applications.trials.contract.trial import (
+    TAKEN,
+    UNKNOWN,
+    Number,
+    Told,
+    require_open,
+    require_sender,
+)
 from consilium.contracts.api import (
     ID_BYTES,
+    KEY_BYTES,
     CarriedAct,
     EventKind,
     OperationSpec,
@@ -51,6 +61,34 @@ class Veto(codec.Wire, frozen=True):
     act: Annotated[CarriedAct, fields.PROOF]
 
 
+class ReplaceKey(codec.Wire, frozen=True):
+    """`trials.replace_key`: a participant's current key is replaced by `key` immediately, at their own request.
+
+    This cancels a replacement that the site has started. Any member can relay it.
+    """
+
+    participant: Participation
+    key: fields.SigningKey
+    act: Annotated[CarriedAct, fields.PROOF]
+
+
+class LeaveWithOldKey(codec.Wire, frozen=True):
+    """`trials.leave_with_old_key`: a participant withdraws with a `key` that has been replaced.
+
+    Any member can relay it.
+    """
+
+    participant: Participation
+    key: fields.SigningKey
+    act: Annotated[CarriedAct, fields.PROOF]
+
+
+class OldKey(codec.Wire, frozen=True):
+    """A replaced key, which can only withdraw its participant."""
+
+    replaced_ms: fields.Time
+
+
 class KeyReplacement(codec.Wire, frozen=True):
     """A participant's new key and the consent form that it signed, which both count from `ready_ms` on."""
 
@@ -67,6 +105,9 @@ NO_REPLACEMENT: Final = Refusal(
 )
 
 REPLACEMENTS: Final = application_slot("trials", "replacements", (ID_BYTES,), KeyReplacement, 64)
+OLD_KEYS: Final = application_slot("trials", "old_keys", (ID_BYTES, KEY_BYTES), OldKey, 16)
+"""The replaced keys, keyed by participant and key. Further replacements cannot push one out."""
+REPLACED: Final = EventKind("trials.replaced", Told)
 REPLACING: Final = EventKind("trials.replacing", Told)
 VETOED: Final = EventKind("trials.vetoed", Told)
 
@@ -86,16 +127,30 @@ def _complete_if_ready(participant_id: bytes, context: OperationContext) -> KeyR
     replacement = REPLACEMENTS.get(state, participant_id)
     if replacement is None or context.time_ms < replacement.ready_ms:
         return replacement
-    participant = as_of(participants.require_participant(state, participant_id), replacement, context.time_ms)
+    participant = participants.require_participant(state, participant_id)
+    OLD_KEYS.put(state, OldKey(replacement.ready_ms), participant_id, participant.key)
+    participant = as_of(participant, replacement, context.time_ms)
     PARTICIPANTS.put(state, participant, participant_id)
     state.delete(REPLACEMENTS.key(participant_id))
     _emit(participants.CONSENTED, participant_id, participant, replacement.form, context)
     return None
 
 
+def _require_not_taken(key: bytes, participant_id: bytes, context: OperationContext) -> None:
+    """Raise `trials.taken` if the key is or was another participant's, because clients find a participant by key."""
+    key_id = participants.participant_of(key)
+    key_owner = participants.SPEAKERS.get(context.state, key_id)
+    if (key_owner is not None and key_owner.participant != participant_id) or (
+        key_id != participant_id and PARTICIPANTS.get(context.state, key_id) is not None
+    ):
+        raise TAKEN("the key belongs to another participant")
+
+
 def _consent(body: Consent, context: OperationContext) -> None:
     state, replacement = context.state, _complete_if_ready(body.participant, context)
     participant = PARTICIPANTS.get(state, body.participant)
+    if participant is None or participant.key != body.key:
+        _require_not_taken(body.key, body.participant, context)
     if participant is None or participant.key == body.key:
         participants.consent(body, context)
         return
@@ -126,6 +181,34 @@ def _veto(body: Veto, context: OperationContext) -> None:
     carried.require(body.act, "trials.veto", signed_body, participant.key, context, once=True)
     context.state.delete(REPLACEMENTS.key(body.participant))
     _emit(VETOED, body.participant, participant, replacement.form, context)
+
+
+def _replace_key(body: ReplaceKey, context: OperationContext) -> None:
+    state, replacement = context.state, _complete_if_ready(body.participant, context)
+    participant = participants.require_participant(state, body.participant)
+    signed_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "trials.replace_key", signed_body, participant.key, context, once=True)
+    _require_not_taken(body.key, body.participant, context)
+    if replacement is not None:
+        state.delete(REPLACEMENTS.key(body.participant))
+        _emit(VETOED, body.participant, participant, replacement.form, context)
+    new_key_id = participants.participant_of(body.key)
+    participants.SPEAKERS.put(state, participants.Tagged(body.participant), new_key_id)
+    OLD_KEYS.put(state, OldKey(context.time_ms), body.participant, participant.key)
+    PARTICIPANTS.put(state, msgspec.structs.replace(participant, key=body.key), body.participant)
+    _emit(REPLACED, body.participant, participant, participant.form, context)
+
+
+def _leave_with_old_key(body: LeaveWithOldKey, context: OperationContext) -> None:
+    replacement = _complete_if_ready(body.participant, context)
+    participant = participants.require_participant(context.state, body.participant)
+    if OLD_KEYS.get(context.state, body.participant, body.key) is None:
+        raise Refused("carried.bad_signature", "the key is not one of the participant's old keys")
+    signed_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "trials.leave_with_old_key", signed_body, body.key, context, once=False)
+    participants.withdraw(body.participant, participant, context)
+    if replacement is not None:
+        context.state.delete(REPLACEMENTS.key(body.participant))
 
 
 def _leave(body: Leave, context: OperationContext) -> None:
@@ -184,8 +267,17 @@ CONTRACT: Final = replace(
         OperationSpec(
             "trials.veto", Veto, _veto, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED, from_home=True
         ),
+        OperationSpec("trials.replace_key", ReplaceKey, _replace_key, from_home=True),
+        OperationSpec(
+            "trials.leave_with_old_key",
+            LeaveWithOldKey,
+            _leave_with_old_key,
+            rank=Rank.TAKES_RIGHTS,
+            quota=Quota.NEVER_REFUSED,
+            from_home=True,
+        ),
     ),
-    slots=(*contract.CONTRACT.slots, REPLACEMENTS),
-    events=(*contract.CONTRACT.events, REPLACING, VETOED),
+    slots=(*contract.CONTRACT.slots, OLD_KEYS, REPLACEMENTS),
+    events=(*contract.CONTRACT.events, REPLACED, REPLACING, VETOED),
     refusals=(*contract.CONTRACT.refusals, NO_REPLACEMENT),
 )

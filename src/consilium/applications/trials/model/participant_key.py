@@ -75,6 +75,22 @@ class ParticipantKey:
         body = version_2.Veto(participant or self.participant, new_key, carried.UNSIGNED)
         return carried.sign(self.signing, chain_id, "trials.veto", body, not_after_ms=until_ms)
 
+    def replace_key(
+        self, chain_id: bytes, new_key: bytes, *, until_ms: int, participant: bytes | None = None
+    ) -> Carried[version_2.ReplaceKey]:
+        """Sign the immediate replacement of this key by the public key `new_key`."""
+        body = version_2.ReplaceKey(participant or self.participant, new_key, carried.UNSIGNED)
+        return carried.sign(self.signing, chain_id, "trials.replace_key", body, not_after_ms=until_ms)
+
+    def leave_with_old_key(
+        self, chain_id: bytes, *, until_ms: int, participant: bytes | None = None
+    ) -> Carried[version_2.LeaveWithOldKey]:
+        """Sign a withdrawal from the trial after this key has been replaced."""
+        body = version_2.LeaveWithOldKey(
+            participant or self.participant, self.signing.public, carried.UNSIGNED
+        )
+        return carried.sign(self.signing, chain_id, "trials.leave_with_old_key", body, not_after_ms=until_ms)
+
     def __repr__(self) -> str:
         return "Slip(…)"
 

@@ -102,6 +102,26 @@ def vetoing(key: SigningKey = ANN, new_key: SigningKey = FRESH) -> Body:
     return signed
 
 
+def replacing(key: SigningKey = ANN, new_key: SigningKey = FRESH, whose: SigningKey = ANN) -> Body:
+    body = version_2.ReplaceKey(participants.participant_of(whose.public), new_key.public, carried.UNSIGNED)
+
+    def signed(world: ContractHarness) -> version_2.ReplaceKey:
+        until_ms = world.time_ms + w.DAY_MS
+        return carried.sign(key, world.chain_id, "trials.replace_key", body, not_after_ms=until_ms).body
+
+    return signed
+
+
+def leaving_with_old_key(key: SigningKey = ANN, signer: SigningKey | None = None) -> Body:
+    body = version_2.LeaveWithOldKey(participants.participant_of(ANN.public), key.public, carried.UNSIGNED)
+
+    def signed(world: ContractHarness) -> version_2.LeaveWithOldKey:
+        name, until_ms = "trials.leave_with_old_key", world.time_ms + w.DAY_MS
+        return carried.sign(signer or key, world.chain_id, name, body, not_after_ms=until_ms).body
+
+    return signed
+
+
 def enrolling(key: SigningKey = ANN, tag: bytes | None = None, protocol: int = 1) -> participants.Enrol:
     return participants.Enrol(participants.participant_of(key.public), protocol, tag)
 
@@ -267,6 +287,18 @@ CASES: dict[str, list[Case]] = {
         ("by the current key", _after(ENROLLED, WEST, vetoing(), (SOUTH, consenting(1, FRESH, ANN)))),
         ("by the new key", _after(ENROLLED, WEST, vetoing(FRESH), (SOUTH, consenting(1, FRESH, ANN)))),
         ("without a replacement", _after(ENROLLED, WEST, vetoing())),
+    ],
+    "trials.replace_key": [
+        ("by the current key", _after(ENROLLED, WEST, replacing())),
+        ("by another key", _after(ENROLLED, WEST, replacing(BOB))),
+        (
+            "with another participant's key",
+            _after(ENROLLED, WEST, replacing(), (SOUTH, consenting(1, FRESH))),
+        ),
+    ],
+    "trials.leave_with_old_key": [
+        ("by an old key", _after(ENROLLED, WEST, leaving_with_old_key(), (WEST, replacing()))),
+        ("by another key", _after(ENROLLED, WEST, leaving_with_old_key(BOB), (WEST, replacing()))),
     ],
     "trials.discharge": [
         ("by the site", _after(ENROLLED, SOUTH, participants.Discharge(enrolling().participant))),

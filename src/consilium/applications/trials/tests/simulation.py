@@ -229,6 +229,32 @@ class VetoNewCode(_ParticipantStep, frozen=True):
         participant.may_have_new_code = False
 
 
+class ReplaceOwnCode(_ParticipantStep, frozen=True):
+    """{patient} replaces her code herself, and {actor} relays it."""
+
+    weight = 0.2
+
+    def is_allowed(self, world):
+        require(self.is_in_open_trial(world))
+        return self.is_in_open_trial(world)
+
+    async def perform(self, world, session):
+        participant, new_key = self.participant(world), participant_key.new()
+        if await contract_version(session, "trials") < 2:
+            return
+        # The other steps know her by her first code, so she returns to it.
+        participant.may_have_new_code = True
+        for key, next_key in ((participant.key, new_key), (new_key, participant.key)):
+            signed_replacement = key.replace_key(
+                session.chain_id,
+                next_key.signing.public,
+                until_ms=session.clock_ms + DAY_MS,
+                participant=participant.key.participant,
+            )
+            await sdk.trials.replace_key(session, signed_replacement)
+        participant.may_have_new_code = False
+
+
 class Randomise(_ParticipantStep, frozen=True):
     """{actor} tries to randomise {patient}, and South sends the allocation."""
 

@@ -17,6 +17,7 @@ from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.tests.client_fixtures import begun, enrolled
 from consilium.applications.trials.tests.odm_fixtures import FILE
 from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, later
@@ -99,6 +100,32 @@ def test_a_participant_sees_and_vetoes_a_code_that_she_did_not_ask_for() -> None
     assert run("mine", own_key)["new_code_from_ms"] > 0
     assert run("veto", new_key, status=1)["error"]["code"] == "carried.bad_signature"
     assert run("veto", own_key)["height"] > 0
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("replaced_by", ["site", "participant"])
+def test_a_replaced_code_can_only_withdraw(replaced_by: str) -> None:
+    old_key, new_key = participant_key.new(), participant_key.new()
+
+    async def prepare(care: MemoryNetwork) -> None:
+        trial, session, until_ms = await begun(care), care.south, later(care)
+        terms = (session.chain_id, trial, session.identity, 1)
+        await client.consent(session, old_key.consent(*terms, until_ms=until_ms))
+        if replaced_by == "site":
+            signed_consent = new_key.consent(*terms, until_ms=until_ms, participant=old_key.participant)
+            await client.consent(session, signed_consent)
+            await care.pass_time(3 * DAY_MS + 60_000)
+        else:
+            replacement = old_key.replace_key(session.chain_id, new_key.signing.public, until_ms=until_ms)
+            await client.replace_key(care.west, replacement)
+
+    def run(verb: str, key: participant_key.ParticipantKey, status: int = 0) -> Any:
+        return Site(prepare).run(participant_commands.app, verb, key.code, status=status)
+
+    assert run("mine", old_key)["can_leave"]
+    assert run("replace-code", old_key, status=1)["error"]["code"] == "trials.code_not_current"
+    assert run("leave", old_key)["height"] > 0
+    assert participant_key.read(run("replace-code", new_key)["code"]).secret != new_key.secret
 
 
 def test_importing_a_malformed_file_fails_before_anything_is_written() -> None:

@@ -124,6 +124,44 @@ def test_either_key_can_withdraw_during_the_waiting_period(world: ContractHarnes
     assert (participant.state, participant.key) == ("left", key.public)
 
 
+def test_a_participants_key_cannot_become_the_key_of_another_participant(world: ContractHarness) -> None:
+    go(world, (SOUTH, cases.consenting()), (SOUTH, cases.consenting(1, BOB)), (WEST, cases.replacing()))
+    for key in (ANN, FRESH):
+        assert world.refused(SOUTH, cases.consenting(1, key, BOB)(world)) == "trials.taken"
+        assert world.refused(SOUTH, cases.replacing(BOB, key, BOB)(world)) == "trials.taken"
+    assert world.refused(SOUTH, cases.consenting(1, FRESH)(world)) == "trials.taken"
+
+
+def test_after_her_own_replacement_the_sites_copy_cannot_consent_or_veto(world: ContractHarness) -> None:
+    go(world, (SOUTH, cases.consenting()), (SOUTH, cases.consenting(1, BOB, ANN)), (WEST, cases.replacing()))
+    participant_id = participants.participant_of(ANN.public)
+    assert version_2.REPLACEMENTS.get(world.state, participant_id) is None
+    assert world.refused(SOUTH, cases.replacing(ANN, BOB)(world)) == "carried.bad_signature"
+    assert world.refused(WEST, cases.consenting()(world)) == "trials.not_yours"
+    go(world, (SOUTH, cases.consenting()))  # The copy is now a new key, which must wait.
+    assert world.refused(SOUTH, cases.vetoing(ANN, ANN)(world)) == "carried.bad_signature"
+    go(world, (WEST, cases.vetoing(FRESH, ANN)), (WEST, cases.consenting(1, FRESH, ANN)))
+    assert participants.require_participant(world.state, participant_id).key == FRESH.public
+
+
+@pytest.mark.parametrize("is_replaced_again", [False, True])
+def test_the_old_key_can_withdraw_after_the_waiting_period(world: ContractHarness, is_replaced_again) -> None:
+    with_replacement_and_second_form(world)
+    world.time_ms += WAIT_MS
+    if is_replaced_again:
+        go(world, (SOUTH, cases.replacing(FRESH, BOB)))
+    assert world.refused(WEST, cases.leaving_with_old_key(ANN, BOB)(world)) == "carried.bad_signature"
+    go(world, (WEST, cases.leaving_with_old_key()))
+    assert world.refused(SOUTH, cases.randomising()) == "trials.left"
+    assert world.refused(SOUTH, cases.consenting(2, FRESH, ANN)(world)) == "trials.left"
+
+
+def test_a_vetoed_key_cannot_withdraw(world: ContractHarness) -> None:
+    with_replacement_and_second_form(world)
+    go(world, (WEST, cases.vetoing()))
+    assert world.refused(WEST, cases.leaving_with_old_key(FRESH)(world)) == "carried.bad_signature"
+
+
 def test_version_1_still_replaces_a_key_immediately(world: ContractHarness) -> None:
     world.registry = Registry((*CONTRACTS, contract.CONTRACT))
     go(world, (SOUTH, cases.consenting()), (SOUTH, cases.consenting(1, FRESH, ANN)))
