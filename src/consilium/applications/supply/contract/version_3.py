@@ -1,7 +1,8 @@
 """Version 3 of the supply contract, under which no institution can use up another's allowance of recalls.
 
-A recall still enters the month's shared list while that has room, so that earlier clients see it. After that, each
-institution has a list of its own, and the month's index names the institutions that have one.
+A recall still enters the month's shared list, so that earlier clients see it, until that list is full or the
+manufacturer has used its share. After that, each institution has a list of its own, and the month's index names the
+institutions that have one.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ from consilium.ledger.api import OperationContext, codec
 
 RECALLERS_MAX: Final = 1_024
 """The most institutions that can have their own list in one month. Members are admitted by vote."""
+SHARED_PER_MAKER_MAX: Final = 48
+"""How many places in a month's shared list one manufacturer can use, so that it cannot hide the others' recalls."""
 
 
 class Recallers(codec.Wire, frozen=True):
@@ -30,14 +33,19 @@ class Recallers(codec.Wire, frozen=True):
 RECALLERS: Final = application_slot("supply", "recallers", (2,), Recallers, 20 * 1024)
 OWN_RECALLS: Final = application_slot("supply", "own_recalls", (2 + ID_BYTES,), Recalls, 8_192)
 """The recalls that did not fit into the shared list, keyed by the month followed by the institution."""
+SHARED_RECALLS: Final = application_slot("supply", "shared_recalls", (2 + ID_BYTES,), Recalls, 8_192)
+"""An institution's recalls in the shared list, with the same keys."""
 
 
 def _recall(body: Recall, context: OperationContext) -> None:
     state, sender, month = context.state, context.sender, month_key(context.time_ms)
     is_issuer = identity.has_role(state, sender, identity.ISSUER)
     shared_lots = (RECALLS.get(state, month) or Recalls([])).lots
-    if len(shared_lots) < (contract.RECALLS_MAX if is_issuer else contract.RECALLS_OF_MAKERS_MAX):
+    senders_shared_lots = (SHARED_RECALLS.get(state, month + sender) or Recalls([])).lots
+    has_room = len(shared_lots) < (contract.RECALLS_MAX if is_issuer else contract.RECALLS_OF_MAKERS_MAX)
+    if has_room and (is_issuer or len(senders_shared_lots) < SHARED_PER_MAKER_MAX):
         contract.recall_in_shared_list(body, context)
+        SHARED_RECALLS.put(state, Recalls([*senders_shared_lots, body.lot]), month + sender)
         return
     lot = contract.recallable_lot(body.lot, context)
     own_lots = (OWN_RECALLS.get(state, month + sender) or Recalls([])).lots
@@ -59,9 +67,10 @@ def _lift(body: Lift, context: OperationContext) -> None:
     contract.lift_recall(body, context)
     if lot is not None and lot.recalled is not None:
         list_key = month_key(lot.recalled.since_ms) + context.sender
-        if (own_recalls := OWN_RECALLS.get(context.state, list_key)) is not None:
-            other_lots = [lot_id for lot_id in own_recalls.lots if lot_id != body.lot]
-            OWN_RECALLS.put(context.state, Recalls(other_lots), list_key)
+        for slot in (OWN_RECALLS, SHARED_RECALLS):
+            if (recalls := slot.get(context.state, list_key)) is not None:
+                other_lots = [lot_id for lot_id in recalls.lots if lot_id != body.lot]
+                slot.put(context.state, Recalls(other_lots), list_key)
 
 
 _HANDLERS: Final[dict[str, Callable[[Any, OperationContext], None]]] = {
@@ -76,5 +85,5 @@ CONTRACT: Final = replace(
         replace(operation, handler=_HANDLERS.get(operation.name, operation.handler))
         for operation in version_2.CONTRACT.operations
     ),
-    slots=(*version_2.CONTRACT.slots, RECALLERS, OWN_RECALLS),
+    slots=(*version_2.CONTRACT.slots, RECALLERS, OWN_RECALLS, SHARED_RECALLS),
 )

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from consilium.applications.supply import contract
-from consilium.applications.supply.contract import packs, version_2
+from consilium.applications.supply.contract import packs, version_2, version_3
 from consilium.applications.supply.contract.packs import Party, Span
 from consilium.applications.supply.tests import cases
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -238,6 +238,24 @@ def test_each_manufacturer_has_its_own_allowance_of_recalls(
     # Earlier clients read only the shared list, so a regulator's recall still enters it.
     world.ok(WEST, cases.recalling("e"))
     assert contract.RECALLS.get(world.state, contract.month_key(world.time_ms)).lots == [some("a"), some("e")]
+
+
+def test_one_manufacturer_cannot_fill_the_list_that_earlier_clients_read(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(contract, "RECALLS_OF_MAKERS_MAX", 4)
+    monkeypatch.setattr(version_3, "SHARED_PER_MAKER_MAX", 2)
+    for name in "abcde":
+        world.ok(SOUTH, cases.making(1, name, prefix=None))
+    world.ok(NORTH, cases.making(1, "north's", prefix=None))
+    for name in "abcd":
+        world.ok(SOUTH, cases.recalling(name))
+    world.ok(NORTH, cases.recalling("north's"))
+    world.ok(SOUTH, contract.Lift(some("a")))
+    world.ok(SOUTH, cases.recalling("e"))
+    month = contract.month_key(world.time_ms)
+    assert contract.RECALLS.get(world.state, month).lots == [some("b"), some("north's"), some("e")]
+    assert version_3.OWN_RECALLS.get(world.state, month + SOUTH.id).lots == [some("c"), some("d")]
 
 
 def test_a_holder_cannot_sell_or_ship_more_than_its_quantity(world: ContractHarness) -> None:
