@@ -14,7 +14,10 @@ growth counts against the inviting patient and stops at half that quota, which l
 From protocol version 10, a guest that has added little recently may continue beyond that half, so that a busy app
 cannot block the link that the patient gave her doctor. From that version, the guest's limit also applies to every
 operation, even one that is otherwise never rejected, because a guest can relay other parties' operations and has no
-rights of its own to revoke. All readers from another network share one institution's quota.
+rights of its own to revoke.
+
+All readers from another network share one institution's quota. From protocol version 10, each institution of that
+network also has a smaller quota of its own, so that it cannot block the others.
 
 Growth that one party must add because of another's request is charged to the requester (`caused`), unless that is a
 patient. Otherwise requests could exhaust the responder's quota. Usage is summed in memory and written once per
@@ -54,6 +57,8 @@ GUEST_RESERVE_DIVISOR: Final = 4
 """A guest that has recently added less than this fraction of the patient's quota may exceed the guests' half."""
 PATIENT_RESERVE_DIVISOR: Final = 8
 """No guest can use this last fraction of the patient's quota."""
+FOREIGN_INSTITUTION_DIVISOR: Final = 4
+"""An institution of another network has this fraction of that network's quota."""
 ALLOWANCE_MS: Final = 90 * DAY_MS
 
 ENROLMENT: Final = "identity.enrol"
@@ -96,6 +101,8 @@ class _Allowance(msgspec.Struct, frozen=True):
     """The state growth in bytes at which the operations with the lowest quota limit are rejected."""
     reserve_bytes: int = 0
     """The state growth that a guest may add in a period although other guests have reached `strict`."""
+    share: _Allowance | None = None
+    """The part of another network's quota that the sender's institution may use."""
 
 
 DEFAULTS: Final = Quotas(member_bytes=1024**3, patient_bytes=64 * 1024)
@@ -192,22 +199,21 @@ class Meter:
                     raised_limit = allowance.quota - allowance.quota // PATIENT_RESERVE_DIVISOR
                     allowance = msgspec.structs.replace(allowance, strict=raised_limit)
             if growth_bytes > covered_bytes:
-                growth_bytes += self._usage_of(allowance) - covered_bytes
-                if growth_bytes > allowance.strict:
-                    limit = self._limit(operations, allowance)
-                    if limit is not None and growth_bytes > limit:
-                        raise Refused(allowance.code, f"{growth_bytes} of {limit} bytes would be used")
-                self._usage_by_payer[payer] = growth_bytes
+                usage_bytes = self._checked_usage(operations, allowance, growth_bytes - covered_bytes)
+                if (share := allowance.share) is not None:
+                    self._usage_by_payer[share.payer] = self._checked_usage(operations, share, growth_bytes)
+                self._usage_by_payer[payer] = usage_bytes
             if guest_bytes is not None:
                 self._usage_by_payer[context.sender] = min(guest_bytes, allowance.reserve_bytes)
             if covered_bytes:
                 self._spent_by_payer[payer] = self._spent_by_payer.get(payer, 0) + covered_bytes
         for requester in growth_by_requester:
             allowance = self._allowance(requester)
-            if allowance.period_ms == MEMBER_MS:
-                self._usage_by_payer[allowance.payer] = (
-                    self._usage_of(allowance) + growth_by_requester[requester]
-                )
+            for charged_allowance in (allowance, allowance.share):
+                if charged_allowance is not None and charged_allowance.period_ms == MEMBER_MS:
+                    self._usage_by_payer[charged_allowance.payer] = (
+                        self._usage_of(charged_allowance) + growth_by_requester[requester]
+                    )
 
     def close(self) -> None:
         """Write the accumulated usage to state at the end of the block."""
@@ -220,6 +226,17 @@ class Meter:
                     max(0, allowance.bytes - spent_bytes), allowance.expires_ms
                 )
                 ALLOWANCES.put(self._state, remaining_allowance, payer)
+
+    def _checked_usage(
+        self, operations: Sequence[Operation], allowance: _Allowance, growth_bytes: int
+    ) -> int:
+        """Return the payer's usage after this growth. Raises Refused if that exceeds the operations' limit."""
+        usage_bytes = self._usage_of(allowance) + growth_bytes
+        if usage_bytes > allowance.strict:
+            limit = self._limit(operations, allowance)
+            if limit is not None and usage_bytes > limit:
+                raise Refused(allowance.code, f"{usage_bytes} of {limit} bytes would be used")
+        return usage_bytes
 
     def _limit(self, operations: Sequence[Operation], allowance: _Allowance) -> int | None:
         """Return the usage limit of the most restricted operation, or None if none of them is ever rejected."""
@@ -258,6 +275,10 @@ class Meter:
         if is_guest and (lineage := foreign.lineage(self._state, sender)):
             quota_bytes = self._quotas.member_bytes
             allowance = _Allowance(lineage[-1], quota_bytes, MEMBER_MS, "quota.member_full", quota_bytes)
+            if self._has_guest_reserves and len(lineage) > 1:
+                share_bytes = quota_bytes // FOREIGN_INSTITUTION_DIVISOR
+                share = _Allowance(lineage[-2], share_bytes, MEMBER_MS, allowance.code, share_bytes)
+                allowance = msgspec.structs.replace(allowance, share=share)
         elif sender_identity is not None and sender_identity.kind in (identity.PATIENT, identity.GUEST):
             quota_bytes = self._quotas.patient_bytes
             strict_limit = quota_bytes // GUEST_DIVISOR if is_guest else quota_bytes

@@ -6,7 +6,7 @@ from consilium.applications.datasets import contract
 from consilium.applications.datasets.tests import cases
 from consilium.applications.datasets.tests.cases import FILE, FREE, NORTH, ORDER, OTHER_FILE, SOUTH, WEST
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.testkit.contracts import ContractHarness, some
+from consilium.testkit.contracts import Actor, ContractHarness, some
 
 
 def lived(*steps) -> ContractHarness:
@@ -72,3 +72,19 @@ def test_a_provider_cannot_rate_its_own_dataset() -> None:
         (NORTH, cases.delivering(content=FILE)),
     )
     assert world.refused(NORTH, contract.Rate(cases.OFFER, 5)) == "datasets.not_had"
+
+
+def test_a_buyer_that_has_filled_an_offer_cannot_fill_a_second_one() -> None:
+    second_offer = some("second offer")
+    world = lived(*cases.published(), (NORTH, cases.offering(**FREE)))
+    go(world, (NORTH, cases.offering(offer=second_offer, **FREE)))
+
+    def order(buyer: Actor, offer_id: bytes, label: str) -> str:
+        attestation = cases.word(world, label, buyer=buyer, offer=offer_id)
+        until_ms = world.time_ms + 14 * DAY_MS
+        return world.leaf(buyer, contract.Order(offer_id, cases.asking(), attestation, 0, 1, until_ms)).code
+
+    assert {order(SOUTH, cases.OFFER, f"order {number}") for number in range(contract.ORDERS_MAX)} == {"ok"}
+    assert order(WEST, cases.OFFER, "blocked") == "datasets.too_many"
+    assert order(SOUTH, second_offer, "one more") == "datasets.too_many"
+    assert order(WEST, second_offer, "free") == "ok"

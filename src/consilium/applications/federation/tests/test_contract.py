@@ -1,5 +1,7 @@
 """The federation contract, and the shared rules for foreign readers."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -20,11 +22,12 @@ from consilium.applications.federation.tests.remote import (
 from consilium.client import private_data
 from consilium.contracts.access import access, death
 from consilium.contracts.network import quotas, rules
-from consilium.contracts.people import credentials, identity, teams
+from consilium.contracts.people import credentials, foreign, identity, teams
 from consilium.contracts.registry import SHARED, Registry
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt_format import NO_CHECKSUM, MerklePath, Receipt, VerdictStatement, encode_receipt
+from consilium.ledger.state import Overlay
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.portal.access import Credentials, may_read_events
 from consilium.testkit import contracts as kit
@@ -370,3 +373,21 @@ def test_a_forged_header_at_any_height_is_evidence_of_a_fork(world, remote, heig
     assert link_of(world).status == "frozen"
     with pytest.raises(Refused, match=r"federation\.wrong_chain"):
         client.evidence_in(receipt_for(world, granting("unrelated", DORA)), world.chain_id)
+
+
+@pytest.mark.parametrize(("version", "is_allowed"), [(9, False), (10, True)])
+def test_one_foreign_hospital_cannot_use_up_its_networks_quota(world, permitted, version, is_allowed):
+    switches = rules.Switches([rules.Switched(rules.SHARED, version, 0, True)], [])
+    world.state.apply([(rules.SWITCHES.key(), codec.encode(switches))])
+    world.state.apply([(quotas.QUOTAS.key(), codec.encode(quotas.Quotas(16 * 1024, 4 * 1024)))])
+    other_key, overlay = actor("other reader").key, Overlay(world.state)
+    context = SimpleNamespace(state=overlay, time_ms=world.time_ms)
+    other_hospital = foreign.activate(NETWORK.local_id, WEST.id, context)
+    other_reader = kit.Actor("other reader", other_key, foreign.activate(other_hospital, PAUL.id, context))
+    foreign.add_key(other_reader.id, other_key.public, world.time_ms + DAY_MS, context)
+    world.state.apply(overlay.changes())
+    reading = kit.asking(compartments=[GENERAL])
+    while (code := world.leaf(reader(), reading).code) == "ok":
+        pass
+    assert code == "quota.member_full"
+    assert all(world.leaf(other_reader, reading).code == "ok" for _ in range(5)) == is_allowed
