@@ -67,7 +67,7 @@ _OPERATIONS_BY_CLASS = {
         trials.begin trials.commit trials.consent trials.count trials.discharge trials.dismiss trials.draw
         trials.enforce trials.enrol trials.interim trials.invite trials.leave trials.lock trials.notify trials.plan
         trials.randomise trials.record trials.register trials.report trials.reveal trials.revoke trials.submit
-        trials.leave_with_old_key trials.replace_key trials.veto
+        trials.leave_with_old_code trials.replace_code trials.veto
         trials.unblind vaccination.certify vaccination.correct vaccination.permit vaccination.withdraw visit.book
         visit.cancel visit.clear visit.confirm visit.end visit.form visit.join visit.object visit.offer visit.permit
         visit.settle visit.withdraw

@@ -27,6 +27,7 @@ MODULES: Final = {
         "mine",
         "renew",
         "leave",
+        "leave-with-old-code",
         "veto",
         "replace-code",
         "lookups",

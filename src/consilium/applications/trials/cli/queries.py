@@ -307,7 +307,7 @@ async def replace_code(session: Session, report: Report, code: CodeArgument) -> 
     if key.signing.public != participant.key:
         raise CODE_NOT_CURRENT(participant_id.hex())
     until_ms = await session.tip_ms() + DAY_MS
-    signed_replacement = key.replace_key(
+    signed_replacement = key.replace_code(
         session.chain_id, new_key.signing.public, until_ms=until_ms, participant=participant_id
     )
     # The replacement may commit although the node's answer is lost.
@@ -325,6 +325,20 @@ async def leave(session: Session, code: CodeArgument) -> Answer:
 
     Data that has already been recorded is kept, and no more is added.
     """
+    return await _withdraw(session, code)
+
+
+@app.command(
+    "leave-with-old-code",
+    epilog=example("consilium trials leave-with-old-code TRIAL-… --node https://node.example"),
+)
+@unsigned
+async def leave_with_old_code(session: Session, code: CodeArgument) -> Answer:
+    """Leave the trial with a code that has been replaced. `consilium trials leave` accepts such a code too."""
+    return await _withdraw(session, code)
+
+
+async def _withdraw(session: Session, code: str) -> Answer:
     key = participant_key.read(code)
     participant_id, participant = await queries.participant_for_key(session, key)
     if participant.state == "left":
@@ -332,7 +346,7 @@ async def leave(session: Session, code: CodeArgument) -> Answer:
             {"left_ms": participant.since_ms}, f"you left the trial at {when(participant.since_ms)}"
         )
     is_old_key = await queries.is_old_key(session, participant_id, key.signing.public)
-    sign_withdrawal = key.leave_with_old_key if is_old_key else key.leave
+    sign_withdrawal = key.leave_with_old_code if is_old_key else key.leave
     signed_withdrawal = sign_withdrawal(
         session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=participant_id
     )

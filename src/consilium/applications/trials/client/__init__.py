@@ -448,7 +448,7 @@ async def veto(session: Session, signed: Carried[version_2.Veto]) -> Committed:
     return await _relay(session, signed)
 
 
-async def replace_key(session: Session, signed: Carried[version_2.ReplaceKey]) -> Committed:
+async def replace_code(session: Session, signed: Carried[version_2.ReplaceCode]) -> Committed:
     """Relay a participant's own replacement of their key. Any network member can do this.
 
     Args:
@@ -460,11 +460,11 @@ async def replace_key(session: Session, signed: Carried[version_2.ReplaceKey]) -
     Raises:
         Refused: `trials.no_consent`, `trials.taken`, `carried.*`, and as `Session.submit`.
     """
-    await _dry_run(session, "replace_key", signed.body)
+    await _dry_run(session, "replace_code", signed.body)
     return await _relay(session, signed)
 
 
-async def leave_with_old_key(session: Session, signed: Carried[version_2.LeaveWithOldKey]) -> Committed:
+async def leave_with_old_code(session: Session, signed: Carried[version_2.LeaveWithOldCode]) -> Committed:
     """Relay a withdrawal that a participant signed with a replaced key. Any network member can do this.
 
     Args:
@@ -476,7 +476,7 @@ async def leave_with_old_key(session: Session, signed: Carried[version_2.LeaveWi
     Raises:
         Refused: `trials.no_consent`, `trials.left`, `carried.*`, and as `Session.submit`.
     """
-    await _dry_run(session, "leave_with_old_key", signed.body)
+    await _dry_run(session, "leave_with_old_code", signed.body)
     return await _relay(session, signed)
 
 

@@ -61,8 +61,8 @@ class Veto(codec.Wire, frozen=True):
     act: Annotated[CarriedAct, fields.PROOF]
 
 
-class ReplaceKey(codec.Wire, frozen=True):
-    """`trials.replace_key`: a participant's current key is replaced by `key` immediately, at their own request.
+class ReplaceCode(codec.Wire, frozen=True):
+    """`trials.replace_code`: a participant's current key is replaced by `key` immediately, at their own request.
 
     This cancels a replacement that the site has started. Any member can relay it.
     """
@@ -72,8 +72,8 @@ class ReplaceKey(codec.Wire, frozen=True):
     act: Annotated[CarriedAct, fields.PROOF]
 
 
-class LeaveWithOldKey(codec.Wire, frozen=True):
-    """`trials.leave_with_old_key`: a participant withdraws with a `key` that has been replaced.
+class LeaveWithOldCode(codec.Wire, frozen=True):
+    """`trials.leave_with_old_code`: a participant withdraws with a `key` that has been replaced.
 
     Any member can relay it.
     """
@@ -183,11 +183,11 @@ def _veto(body: Veto, context: OperationContext) -> None:
     _emit(VETOED, body.participant, participant, replacement.form, context)
 
 
-def _replace_key(body: ReplaceKey, context: OperationContext) -> None:
+def _replace_code(body: ReplaceCode, context: OperationContext) -> None:
     state, replacement = context.state, _complete_if_ready(body.participant, context)
     participant = participants.require_participant(state, body.participant)
     signed_body = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "trials.replace_key", signed_body, participant.key, context, once=True)
+    carried.require(body.act, "trials.replace_code", signed_body, participant.key, context, once=True)
     _require_not_taken(body.key, body.participant, context)
     if replacement is not None:
         state.delete(REPLACEMENTS.key(body.participant))
@@ -199,13 +199,13 @@ def _replace_key(body: ReplaceKey, context: OperationContext) -> None:
     _emit(REPLACED, body.participant, participant, participant.form, context)
 
 
-def _leave_with_old_key(body: LeaveWithOldKey, context: OperationContext) -> None:
+def _leave_with_old_code(body: LeaveWithOldCode, context: OperationContext) -> None:
     replacement = _complete_if_ready(body.participant, context)
     participant = participants.require_participant(context.state, body.participant)
     if OLD_KEYS.get(context.state, body.participant, body.key) is None:
         raise Refused("carried.bad_signature", "the key is not one of the participant's old keys")
     signed_body = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "trials.leave_with_old_key", signed_body, body.key, context, once=False)
+    carried.require(body.act, "trials.leave_with_old_code", signed_body, body.key, context, once=False)
     participants.withdraw(body.participant, participant, context)
     if replacement is not None:
         context.state.delete(REPLACEMENTS.key(body.participant))
@@ -267,11 +267,11 @@ CONTRACT: Final = replace(
         OperationSpec(
             "trials.veto", Veto, _veto, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED, from_home=True
         ),
-        OperationSpec("trials.replace_key", ReplaceKey, _replace_key, from_home=True),
+        OperationSpec("trials.replace_code", ReplaceCode, _replace_code, from_home=True),
         OperationSpec(
-            "trials.leave_with_old_key",
-            LeaveWithOldKey,
-            _leave_with_old_key,
+            "trials.leave_with_old_code",
+            LeaveWithOldCode,
+            _leave_with_old_code,
             rank=Rank.TAKES_RIGHTS,
             quota=Quota.NEVER_REFUSED,
             from_home=True,

@@ -75,21 +75,21 @@ class ParticipantKey:
         body = version_2.Veto(participant or self.participant, new_key, carried.UNSIGNED)
         return carried.sign(self.signing, chain_id, "trials.veto", body, not_after_ms=until_ms)
 
-    def replace_key(
+    def replace_code(
         self, chain_id: bytes, new_key: bytes, *, until_ms: int, participant: bytes | None = None
-    ) -> Carried[version_2.ReplaceKey]:
+    ) -> Carried[version_2.ReplaceCode]:
         """Sign the immediate replacement of this key by the public key `new_key`."""
-        body = version_2.ReplaceKey(participant or self.participant, new_key, carried.UNSIGNED)
-        return carried.sign(self.signing, chain_id, "trials.replace_key", body, not_after_ms=until_ms)
+        body = version_2.ReplaceCode(participant or self.participant, new_key, carried.UNSIGNED)
+        return carried.sign(self.signing, chain_id, "trials.replace_code", body, not_after_ms=until_ms)
 
-    def leave_with_old_key(
+    def leave_with_old_code(
         self, chain_id: bytes, *, until_ms: int, participant: bytes | None = None
-    ) -> Carried[version_2.LeaveWithOldKey]:
+    ) -> Carried[version_2.LeaveWithOldCode]:
         """Sign a withdrawal from the trial after this key has been replaced."""
-        body = version_2.LeaveWithOldKey(
+        body = version_2.LeaveWithOldCode(
             participant or self.participant, self.signing.public, carried.UNSIGNED
         )
-        return carried.sign(self.signing, chain_id, "trials.leave_with_old_key", body, not_after_ms=until_ms)
+        return carried.sign(self.signing, chain_id, "trials.leave_with_old_code", body, not_after_ms=until_ms)
 
     def __repr__(self) -> str:
         return "Slip(…)"

@@ -103,20 +103,20 @@ def vetoing(key: SigningKey = ANN, new_key: SigningKey = FRESH) -> Body:
 
 
 def replacing(key: SigningKey = ANN, new_key: SigningKey = FRESH, whose: SigningKey = ANN) -> Body:
-    body = version_2.ReplaceKey(participants.participant_of(whose.public), new_key.public, carried.UNSIGNED)
+    body = version_2.ReplaceCode(participants.participant_of(whose.public), new_key.public, carried.UNSIGNED)
 
-    def signed(world: ContractHarness) -> version_2.ReplaceKey:
+    def signed(world: ContractHarness) -> version_2.ReplaceCode:
         until_ms = world.time_ms + w.DAY_MS
-        return carried.sign(key, world.chain_id, "trials.replace_key", body, not_after_ms=until_ms).body
+        return carried.sign(key, world.chain_id, "trials.replace_code", body, not_after_ms=until_ms).body
 
     return signed
 
 
 def leaving_with_old_key(key: SigningKey = ANN, signer: SigningKey | None = None) -> Body:
-    body = version_2.LeaveWithOldKey(participants.participant_of(ANN.public), key.public, carried.UNSIGNED)
+    body = version_2.LeaveWithOldCode(participants.participant_of(ANN.public), key.public, carried.UNSIGNED)
 
-    def signed(world: ContractHarness) -> version_2.LeaveWithOldKey:
-        name, until_ms = "trials.leave_with_old_key", world.time_ms + w.DAY_MS
+    def signed(world: ContractHarness) -> version_2.LeaveWithOldCode:
+        name, until_ms = "trials.leave_with_old_code", world.time_ms + w.DAY_MS
         return carried.sign(signer or key, world.chain_id, name, body, not_after_ms=until_ms).body
 
     return signed
@@ -288,7 +288,7 @@ CASES: dict[str, list[Case]] = {
         ("by the new key", _after(ENROLLED, WEST, vetoing(FRESH), (SOUTH, consenting(1, FRESH, ANN)))),
         ("without a replacement", _after(ENROLLED, WEST, vetoing())),
     ],
-    "trials.replace_key": [
+    "trials.replace_code": [
         ("by the current key", _after(ENROLLED, WEST, replacing())),
         ("by another key", _after(ENROLLED, WEST, replacing(BOB))),
         (
@@ -296,7 +296,7 @@ CASES: dict[str, list[Case]] = {
             _after(ENROLLED, WEST, replacing(), (SOUTH, consenting(1, FRESH))),
         ),
     ],
-    "trials.leave_with_old_key": [
+    "trials.leave_with_old_code": [
         ("by an old key", _after(ENROLLED, WEST, leaving_with_old_key(), (WEST, replacing()))),
         ("by another key", _after(ENROLLED, WEST, leaving_with_old_key(BOB), (WEST, replacing()))),
     ],

@@ -245,13 +245,13 @@ class ReplaceOwnCode(_ParticipantStep, frozen=True):
         # The other steps know her by her first code, so she returns to it.
         participant.may_have_new_code = True
         for key, next_key in ((participant.key, new_key), (new_key, participant.key)):
-            signed_replacement = key.replace_key(
+            signed_replacement = key.replace_code(
                 session.chain_id,
                 next_key.signing.public,
                 until_ms=session.clock_ms + DAY_MS,
                 participant=participant.key.participant,
             )
-            await sdk.trials.replace_key(session, signed_replacement)
+            await sdk.trials.replace_code(session, signed_replacement)
         participant.may_have_new_code = False
 
 

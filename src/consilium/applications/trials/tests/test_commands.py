@@ -116,8 +116,8 @@ def test_a_replaced_code_can_only_withdraw(replaced_by: str) -> None:
             await client.consent(session, signed_consent)
             await care.pass_time(3 * DAY_MS + 60_000)
         else:
-            replacement = old_key.replace_key(session.chain_id, new_key.signing.public, until_ms=until_ms)
-            await client.replace_key(care.west, replacement)
+            replacement = old_key.replace_code(session.chain_id, new_key.signing.public, until_ms=until_ms)
+            await client.replace_code(care.west, replacement)
 
     def run(verb: str, key: participant_key.ParticipantKey, status: int = 0) -> Any:
         return Site(prepare).run(participant_commands.app, verb, key.code, status=status)
@@ -125,6 +125,7 @@ def test_a_replaced_code_can_only_withdraw(replaced_by: str) -> None:
     assert run("mine", old_key)["can_leave"]
     assert run("replace-code", old_key, status=1)["error"]["code"] == "trials.code_not_current"
     assert run("leave", old_key)["height"] > 0
+    assert run("leave-with-old-code", old_key)["height"] > 0
     assert participant_key.read(run("replace-code", new_key)["code"]).secret != new_key.secret
 
 
