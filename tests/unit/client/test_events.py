@@ -227,9 +227,10 @@ async def test_a_clients_followers_share_their_wait_for_a_block():
     assert not events._block_waits
 
 
-async def test_a_node_without_the_tip_method_is_asked_for_its_status():
+@pytest.mark.parametrize("code", ["rpc.unknown_method", "rpc.unauthorised"])
+async def test_a_node_without_the_tip_method_is_asked_for_its_status(code):
     node = Replica(6)
-    node.tip_status = mock.Mock(side_effect=Refused("rpc.unknown_method"))
+    node.tip_status = mock.Mock(side_effect=Refused(code))
     async with served(node) as running, RpcClient(running.url) as rpc:
         assert [(await rpc.tip_status())["height"] for _ in range(3)] == [6] * 3
         assert await rpc.certified_height(5) == 5

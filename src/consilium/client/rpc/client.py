@@ -29,7 +29,7 @@ from consilium.client.rpc.failover import (
     Failover,
     Unanswered,
 )
-from consilium.client.rpc.own_writes import BEHIND, OwnWrites
+from consilium.client.rpc.own_writes import BEHIND, TIP_UNAVAILABLE, OwnWrites
 from consilium.client.rpc.quorum import outage_since_ms
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.rpc.results import (
@@ -232,13 +232,13 @@ class RpcClient:
     async def tip_status(self) -> dict[str, Any]:
         """Return the parts of `status` that describe the newest block, and its section `recovery`.
 
-        This costs the node far less. Portal listeners and nodes before 0.6.0 return their whole status instead.
+        This costs the node far less. If the node does not offer it to this client, it returns its whole status.
         """
         if self._has_tip_method:
             try:
                 return await self._call("node.tip", {}, dict[str, Any])
             except Refused as refusal:
-                if refusal.code != "rpc.unknown_method":
+                if refusal.code not in TIP_UNAVAILABLE:
                     raise
             self._has_tip_method = False
         return await self.status()

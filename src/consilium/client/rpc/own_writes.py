@@ -18,6 +18,8 @@ from consilium.runtime.retry import Retry
 BEHIND: Final = "rpc.behind"
 CATCH_UP_MS: Final = 2_000
 """How long one attempt waits for a lagging node, before the client tries the next node."""
+TIP_UNAVAILABLE: Final = frozenset({"rpc.unknown_method", "rpc.unauthorised"})
+"""The errors of `node.tip` at an older node, a portal listener or a private node. They still answer `node.status`."""
 POLL_INTERVAL_S: Final = 0.05
 COMMITTED_READS: Final = frozenset(
     {
@@ -143,12 +145,12 @@ class OwnWrites:
                 raise _behind_error(url, max(0, tip_height - 1), height)
 
     async def _tip_height(self, session: Connections, url: str, token: str | None) -> int:
-        """Ask a node for its height. Portal listeners and nodes before 0.6.0 give it only in their whole status."""
+        """Ask a node for its height. Some nodes give it only in their whole status."""
         method = "node.status" if url in self._urls_without_tip else "node.tip"
         try:
             return int((await _call_node(session, url, token, method, {}, dict[str, Any])).get("height", 0))
         except Refused as refusal:
-            if (method, refusal.code) != ("node.tip", "rpc.unknown_method"):
+            if method != "node.tip" or refusal.code not in TIP_UNAVAILABLE:
                 raise
         self._urls_without_tip.add(url)
         return await self._tip_height(session, url, token)
