@@ -11,6 +11,7 @@ from consilium.applications.claims.tests.draft_fixtures import finish_encounter
 from consilium.applications.claims.tests.gateways import APP, ok
 from consilium.applications.claims.tests.routes_fhir_fixtures import SUBMIT, claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, PLAN, TODAY
+from consilium.client.custody import institutions
 from consilium.client.operations.charts import openings, patient_data
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
@@ -62,10 +63,10 @@ async def test_the_roles_of_a_remote_members_staff_bind_them_at_custodians(tmp_p
         async with LocalCluster(4, prepare=page.with_listeners(listener_ports)) as cluster:
             insurer = page.Insurer(cluster, tmp_path / "northstar", listener_ports, rpc_port)
             await admit(Desk(cluster, tmp_path), insurer)
-            await check_roles_at_custodians(cluster, insurer)
+            await check_roles_at_custodians(cluster, insurer, listener_ports[0])
 
 
-async def check_roles_at_custodians(cluster, insurer):
+async def check_roles_at_custodians(cluster, insurer, listener_port):
     clerk, doctor = (Wallet.create(name, "practitioner") for name in ("Clerk", "Doctor"))
     clinic, wallets = cluster.session(CLINIC), [Wallet.create("Ada", "patient")]
     await sdk.fhir.import_bundle(clinic, wallets[0], b'{"resourceType": "Patient"}', save=wallets.append)
@@ -89,6 +90,12 @@ async def check_roles_at_custodians(cluster, insurer):
         await insurer.catch_up()
         with pytest.raises(Refused, match=r"policy\.denied"):
             await read(clerk)
+        # Only a custodian's node may ask for her roles, and not a caller at a listener.
+        query = {"practitioner": clerk.identity.hex(), "key": clerk.signing.public.hex(), "purpose": "TREAT"}
+        async with RpcClient([f"http://127.0.0.1:{listener_port}"]) as listener:
+            employer = await institutions.node_of(listener, insurer.session.identity)
+            with pytest.raises(Refused, match=r"rpc\.unknown_method"):
+                await employer.call("staff.access", **query)
     assert await read(doctor) == ["Patient"]  # Her employer is unreachable, so her licence decides.
     with pytest.raises(Refused, match=r"policy\.denied"):
         await read(clerk)

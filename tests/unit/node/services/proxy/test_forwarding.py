@@ -129,6 +129,14 @@ async def test_a_call_reaches_a_remote_member_at_whichever_validator_it_waits(ne
         await net.ask(0, 9)  # The member has stopped fetching its calls.
 
 
+async def test_a_hanging_peer_hides_a_member_without_a_validator_only_once(nets):
+    net = nets({0: {1, 2}, 1: {0}, 2: {0, 3}, 3: {2}}, 3)
+    net.silent.add(1)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(net.ask(0, 3), 5)
+    assert await asyncio.wait_for(net.ask(0, 3), 5) == b"call\x03"
+
+
 async def test_the_same_node_of_an_institution_answers_calls_from_every_node(nets: Any) -> None:
     # The institution of the second node runs the third too, and an observer.
     net = nets({**MESH, 4: {1, 2}}, 4, lambda number: institution(1 if number in (2, 4) else number))
