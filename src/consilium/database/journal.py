@@ -6,6 +6,7 @@ the table of changes stays bounded while the target is unreachable. The triggers
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections.abc import Iterable
 from contextlib import suppress
@@ -61,15 +62,16 @@ async def wait_until_shipped(database: DatabasePort, timeout_s: float = SHIPPED_
     Call it before acknowledging a change that a restore must never undo. The node then ships without its usual pause.
     Without backups, it returns True immediately.
     """
-    first_round = await database.run(_request_round, database)
-    if first_round is None:
-        return True
-    async for _ in Retry(first_s=0.05, max_s=0.25, within_s=timeout_s).schedule():
-        current_round = await database.run(_request_round, database)
-        if (
-            current_round is None or current_round > first_round + 1
-        ):  # The first round may have begun before the change.
-            return True
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):  # A request for a round may wait for the write lock.
+            first_round = await database.run(_request_round, database)
+            if first_round is None:
+                return True
+            async for _ in Retry(first_s=0.05, max_s=0.25, within_s=timeout_s).schedule():
+                current_round = await database.run(_request_round, database)
+                # The first round may have begun before the change.
+                if current_round is None or current_round > first_round + 1:
+                    return True
     return False
 
 

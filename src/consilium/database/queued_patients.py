@@ -97,10 +97,9 @@ def has_queued_parts(transaction: DatabaseTransaction, account: bytes) -> bool:
     return transaction.execute(_ROWS, {"some": [owner]}).first() is not None
 
 
-def are_routine(transaction: DatabaseTransaction, owners: Sequence[PatientRef]) -> bool:
-    """Return whether all queued parts of a few patients are routine."""
-    priorities = [row.priority for row in transaction.execute(_ROWS, {"some": owners})]
-    return priorities == [ROUTINE] * len(owners)
+def count_routine(transaction: DatabaseTransaction, owners: Sequence[PatientRef]) -> int:
+    """Return how many of these patients have only routine parts in the queue."""
+    return sum(row.priority == ROUTINE for row in transaction.execute(_ROWS, {"some": owners}))
 
 
 def note_handled(transaction: DatabaseTransaction, account: bytes, part: int, due_ms: int | None) -> None:

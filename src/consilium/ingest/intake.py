@@ -723,6 +723,7 @@ class Intake:
         if (class_map := (self._class_map_cache or {}).get(patient_wallet.identity)) is not None:
             if self._checked_accounts is not None and patient_wallet.identity not in self._checked_accounts:
                 await self._protect(patient_wallet)
+                await self._renew_erased_keys(patient_wallet, key)
                 await self._invite(patient_wallet)
             return class_map
         if is_queued and await self._is_served(patient_wallet.identity):

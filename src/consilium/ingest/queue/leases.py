@@ -43,6 +43,8 @@ _URGENT: Final = (
     .order_by(queued_patients.PATIENTS.c.priority, LEASES.c.number)
     .limit(sa.bindparam("most", type_=sa.Integer))
 )
+UNSORTED_MAX: Final = 8
+"""So few patients start at almost the same time, so that their order does not matter."""
 _LEASE: Final = LEASES.select().where(LEASES.c.patient == sa.bindparam("of"))
 _UPDATE: Final = LEASES.update().where(LEASES.c.patient == sa.bindparam("of"))
 _CLAIM: Final = _UPDATE.where(_IS_AVAILABLE)
@@ -77,20 +79,26 @@ class Leases:
     def available(self, busy_patients: Collection[PatientRef], limit: int) -> list[PatientRef]:
         """Return the due patients who are neither `busy_patients` nor leased to another process.
 
-        If more than `limit` wait, those with a restriction come first, then those with a critical result, and then
+        If more than a few wait, those with a restriction come first, then those with a critical result, and then
         those who have waited longest.
         """
         values = {**RECORDERS.parameters(self.holder), "most": limit + len(busy_patients) + 1}
         with self._database.read() as transaction:
             patients = transaction.execute(_AVAILABLE, values).scalars().all()
-            if sum(patient not in busy_patients for patient in patients) > limit:
+            if sum(patient not in busy_patients for patient in patients) > min(limit, UNSORTED_MAX):
                 patients = [*transaction.execute(_URGENT, values).scalars(), *patients]
         return [patient for patient in dict.fromkeys(patients) if patient not in busy_patients][:limit]
 
-    def are_routine(self, patients: Sequence[PatientRef]) -> bool:
-        """Return whether these patients have only routine results in the queue."""
+    def count_routine(self, patients: Sequence[PatientRef]) -> int:
+        """Return how many of these patients have only routine results in the queue."""
         with self._database.read() as transaction:
-            return queued_patients.are_routine(transaction, patients)
+            return queued_patients.count_routine(transaction, patients)
+
+    def has_urgent(self, busy_patients: Collection[PatientRef]) -> bool:
+        """Return whether a restriction or a critical result waits to be started."""
+        values = {**RECORDERS.parameters(self.holder), "most": len(busy_patients) + 1}
+        with self._database.read() as transaction:
+            return bool(set(transaction.execute(_URGENT, values).scalars()).difference(busy_patients))
 
     def claim(self, patient: PatientRef) -> bool:
         """Take a patient's lease. Return False if another process was faster or nothing is pending."""

@@ -182,6 +182,8 @@ class IngestionPipeline:
         """The number of per-patient batch parts whose recording started in the loop's current round."""
         self._started_groups = 0
         self._gather_s = 0.0
+        self._has_gathered = False
+        """Whether the current round has routine results. Their number must not delay the next write."""
         self._last_round_s = -math.inf
         self._last_delay: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
@@ -398,18 +400,29 @@ class IngestionPipeline:
         so pause only for `interval_s`.
         """
         await asyncio.sleep(interval_s)
-        if interval_s and not is_full:
-            await asyncio.sleep(min(self._started_parts * PAUSE_PER_PART_S, PAUSE_MAX_S) - interval_s)
-            if self._started_parts >= max(
+        if interval_s and not is_full and not self._has_gathered:
+            pause_s = min(self._started_parts * PAUSE_PER_PART_S, PAUSE_MAX_S) - interval_s
+            is_flood = self._started_parts >= max(
                 PAUSE_MAX_S / PAUSE_PER_PART_S, self._started_groups + COLLECT_PARTS_MIN
-            ):
+            )
+            if await self._sleep_unless_urgent(pause_s) and is_flood:
                 await self._collect()
+
+    async def _sleep_unless_urgent(self, duration_s: float) -> bool:
+        """Sleep, and return False early if a restriction or a critical result waits."""
+        end_s = monotonic_s() + duration_s
+        while (remaining_s := end_s - monotonic_s()) > 0:
+            if await asyncio.to_thread(self.leases.has_urgent, set(self._busy_patients)):
+                return False
+            await asyncio.sleep(min(remaining_s, COLLECT_STEP_S))
+        return True
 
     async def _collect(self) -> None:
         """Wait while writes keep arriving quickly, but at most for COLLECT_STEPS_MAX steps."""
         part_count = await self._database.query_grouped(self._inbox.count_accepted_parts)
         for _ in range(COLLECT_STEPS_MAX):
-            await asyncio.sleep(COLLECT_STEP_S)
+            if not await self._sleep_unless_urgent(COLLECT_STEP_S):
+                return
             previous_count, part_count = (
                 part_count,
                 await self._database.query_grouped(self._inbox.count_accepted_parts),
@@ -478,11 +491,13 @@ class IngestionPipeline:
     def _due_patients(self, busy_patients: set[PatientRef], limit: int) -> list[PatientRef]:
         """Return the patients to record now. Routine results join any other write's round. This blocks."""
         patients = self.leases.available(busy_patients, limit)
+        routine_count = self.leases.count_routine(patients) if patients and self._gather_s else 0
+        self._has_gathered = routine_count > 0
         may_wait = (
-            0 < len(patients) < min(limit, GATHERED_PATIENTS_MAX)
+            routine_count == len(patients) < min(limit, GATHERED_PATIENTS_MAX)
             and monotonic_s() < self._last_round_s + self._gather_s
         )
-        return [] if may_wait and self.leases.are_routine(patients) else patients
+        return [] if may_wait else patients
 
     async def _record_patient(self, patient: PatientRef, at_once_max: int) -> None:
         """Record a patient's next group of batches, postponing it after a transient error."""

@@ -27,6 +27,7 @@ from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records
+from consilium.database.queued_patients import LIVE, RESTRICTION
 from consilium.ingest.chart_import import QueuedRun
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
@@ -134,6 +135,7 @@ class QueueRecorder:
         self._table = table
         self._class_maps: dict[bytes, ClassMap] = {}
         self._reconciled_cursors: dict[bytes, Cursor] = {}
+        self._expiry_lock = asyncio.Lock()
         self._checked_accounts: set[bytes] = set()
         self._since_s = self._kept_since_s = monotonic_s()
         self._issued_credentials = IssuedCredentials(session.rpc)
@@ -326,6 +328,7 @@ class QueueRecorder:
             [(identity, encoded_part)],
             [QueuedPatient(identity, encode(person))],
             [],
+            priorities=[(identity, RESTRICTION if any(item.is_error for item in items) else LIVE)],
         )
         await asyncio.to_thread(self._inbox.store_batches, [row])
 
@@ -352,8 +355,12 @@ class QueueRecorder:
 
     async def _build_importer(self, part: Share, identity: bytes) -> Intake:
         other_custodians = await self._custodians()
-        if monotonic_s() - self._since_s > SETUP_CACHE_S or len(self._reconciled_cursors) > SETUP_CACHE_MAX:
-            await self._expire_caches()
+        async with self._expiry_lock:
+            if (
+                monotonic_s() - self._since_s > SETUP_CACHE_S
+                or len(self._reconciled_cursors) > SETUP_CACHE_MAX
+            ):
+                await self._expire_caches()
         return Intake(
             self._session.rpc,
             self._session.genesis,

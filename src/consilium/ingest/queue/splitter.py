@@ -37,7 +37,10 @@ LOCAL_SPLIT_CHANGES_MAX: Final = 100
 LIVE_CHANGES_MAX: Final = 200
 """A larger part is a patient's history, and not today's news."""
 ROUTINE_TYPES: Final = frozenset({"Observation", "DiagnosticReport", "Specimen", "DocumentReference"})
-"""The records of a routine result. A part with a registration, a visit, an allergy or a deletion never waits."""
+"""The records of a routine result. A part with a registration, a visit, an allergy or a correction never waits."""
+_CHANGED_STATUS: Final = re.compile(
+    rb'"status":\s*"(?:corrected|amended|appended|cancelled|entered-in-error)"'
+)
 CHANGES_MAX: Final = 20_000
 """The maximum number of changes in a batch."""
 
@@ -427,7 +430,9 @@ def _priority(items: Sequence[Item], rules: ResultRules, *, is_routine: bool) ->
         return queued_patients.RESTRICTION
     if len(items) > LIVE_CHANGES_MAX:
         return queued_patients.HISTORY
-    is_plain_result = all(item.raw and item.kind in ROUTINE_TYPES for item in items)
+    is_plain_result = all(
+        item.raw and item.kind in ROUTINE_TYPES and not _CHANGED_STATUS.search(item.raw) for item in items
+    )
     return queued_patients.ROUTINE if is_routine and is_plain_result else queued_patients.LIVE
 
 

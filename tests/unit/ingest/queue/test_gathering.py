@@ -47,6 +47,7 @@ URGENT_MESSAGES = {
     ),
     "an emergency visit": admission("A04", number=3).replace("|I|", "|E|").replace("V-1", "V-2"),
     "a new patient's result": result(number=3, person=STRANGER),
+    "a correction": result("4.1", number=3).replace("|||F", "|||C"),
     "a retraction": result(number=3).replace("|||F", "|||W"),
 }
 
@@ -77,7 +78,7 @@ class Ward:
 async def ward_with_waiting_result(opened):
     """Yield a ward whose recorder gathers for an hour, and has one routine result."""
     async with opened(records=False) as hospital:
-        ward, recording = Ward(hospital), asyncio.create_task(hospital.road.run(gather_s=3_600))
+        ward, recording = Ward(hospital), asyncio.create_task(hospital.road.run(None, 0.2, 3_600))
         try:
             await hospital.bring(ADA)
             await ward.send(admission("A01"))
@@ -130,3 +131,12 @@ async def test_a_critical_result_gives_its_notices_as_soon_as_without_gathering(
             for priority, due_ms in ((queued_patients.ROUTINE, 4_500), (queued_patients.CRITICAL, 1_500)):
                 queued_patients.note_accepted(transaction, [(bytes(16), priority)], 0)
                 assert transaction.execute(queued_patients.PATIENTS.select()).one().due_ms == due_ms
+
+
+async def test_a_critical_result_ends_the_pause_after_a_large_round(opened):
+    async with opened(records=False) as hospital:
+        ward = Ward(hospital)
+        await ward.send(admission("A01"))
+        assert await ward.queue._sleep_unless_urgent(0.01)
+        await ward.send(URGENT_MESSAGES["a critical result"])
+        assert not await asyncio.wait_for(ward.queue._sleep_unless_urgent(3_600), WITHIN_S)
