@@ -1,4 +1,4 @@
-"""Run the CometBFT benchmark driver, which is in the folder `PEERS` outside the project and needs Go."""
+"""Run the CometBFT benchmark driver, which is in the folder `drivers` and needs Go."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ import shutil
 from pathlib import Path
 from typing import Any, Final
 
-from scripts.tooling import ROOT
 from scripts.tooling.benchmark.rounds import Progress
 
-PEERS: Final = Path(os.environ.get("CONSILIUM_PEERS", ROOT.parent / "shared" / "peers"))
+PEERS: Final = Path(os.environ.get("CONSILIUM_PEERS", Path(__file__).parent / "drivers"))
 NAME: Final = "cometbft"
 GO: Final = Path("/usr/local/go/bin")
 """The folder of Go's official packages, which is often not on the path."""
