@@ -120,8 +120,6 @@ def test_the_client_accepts_the_valid_golden_receipts_and_refuses_the_forged_one
         process = client("-genesis", "genesis.json", "-trusted-header", case["trusted"] or "", "verify")
         if "refused" in case:
             assert is_refused(process), (case["name"], process)
-        elif b"\xa5entry" in bytes.fromhex(case["receipt"])[:9]:
-            assert is_refused(process, "is not supported"), (case["name"], process)
         else:
             assert process.returncode == 0, (case["name"], process.stderr)
             expected = {name: case["proves"][name] for name in FACT_FIELDS}

@@ -10,18 +10,21 @@ from typing import Any
 import pytest
 
 PROJECT = Path(__file__).resolve().parents[2]
-GOLDEN = PROJECT / "tests" / "golden" / "ledger" / "receipts.json"
+GOLDEN_FILES = [PROJECT / "tests/golden/ledger" / name for name in ("receipts.json", "signed-entries.json")]
 FLIP_STRIDE = 31
 
 
 @pytest.fixture(scope="module")
 def results(run_node: Callable[..., str]) -> dict[str, dict[str, Any]]:
-    printed = run_node("receipts.mjs", str(PROJECT / "web" / "receipt.js"), str(GOLDEN), str(FLIP_STRIDE))
-    return {result["name"]: result for result in json.loads(printed)}
+    outputs = (
+        run_node("receipts.mjs", str(PROJECT / "web" / "receipt.js"), str(path), str(FLIP_STRIDE))
+        for path in GOLDEN_FILES
+    )
+    return {result["name"]: result for output in outputs for result in json.loads(output)}
 
 
 def entries() -> list[dict[str, Any]]:
-    return json.loads(GOLDEN.read_text(encoding="utf-8"))["receipts"]
+    return [entry for path in GOLDEN_FILES for entry in json.loads(path.read_bytes())["receipts"]]
 
 
 @pytest.mark.parametrize("entry", entries(), ids=lambda entry: entry["name"])

@@ -30,6 +30,7 @@ from tests.unit.ledger.receipts_world import ABSENT, KEY, Case, builder, cases, 
 from tests.unit.ledger.world import council, found, put, validator
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "ledger" / "receipts.json"
+GOLDEN_ENTRIES = GOLDEN.with_name("signed-entries.json")
 CASES = cases()
 FORGED = forged()
 by_case = pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
@@ -267,7 +268,11 @@ def test_merkle_paths_lead_to_the_root_if_leaves_repeat(leaves: list[bytes], dat
 # ---- golden
 
 
-def golden() -> dict[str, Any]:
+def is_signed_entry(case):
+    return b"\xa5entry" in case.receipt[:9]
+
+
+def golden(path) -> dict[str, Any]:
     genesis_names: dict[str, str] = {}
 
     def entry(case: Case | Forged) -> dict[str, Any]:
@@ -297,20 +302,22 @@ def golden() -> dict[str, Any]:
             shown["refused"] = case.code
         return shown
 
-    entries = [*map(entry, CASES), *map(entry, FORGED)]
+    entries = [entry(case) for case in (*CASES, *FORGED) if is_signed_entry(case) == (path == GOLDEN_ENTRIES)]
     return {"genesis": {name: text for text, name in genesis_names.items()}, "receipts": entries}
 
 
-def test_the_code_reproduces_the_golden_receipts() -> None:
-    made = golden()
+@pytest.mark.parametrize("path", [GOLDEN, GOLDEN_ENTRIES], ids=lambda path: path.name)
+def test_the_code_reproduces_the_golden_receipts(path) -> None:
+    made = golden(path)
     if os.environ.get("CONSILIUM_REWRITE_GOLDEN"):
-        GOLDEN.write_text(json.dumps(made, indent=1) + "\n", encoding="utf-8")
-    assert json.loads(GOLDEN.read_text(encoding="utf-8")) == made
+        path.write_text(json.dumps(made, indent=1) + "\n", encoding="utf-8")
+    assert json.loads(path.read_text(encoding="utf-8")) == made
 
 
+@pytest.mark.parametrize("path", [GOLDEN, GOLDEN_ENTRIES], ids=lambda path: path.name)
 @pytest.mark.parametrize("name", ["product", "twin"])
-def test_golden_receipts_verify_or_fail_as_recorded(name: str) -> None:
-    document = json.loads(GOLDEN.read_text(encoding="utf-8"))
+def test_golden_receipts_verify_or_fail_as_recorded(name: str, path) -> None:
+    document = json.loads(path.read_text(encoding="utf-8"))
     for entry in document["receipts"]:
         text = document["genesis"][entry["genesis"]].encode()
         trusted = None if entry["trusted"] is None else bytes.fromhex(entry["trusted"])
