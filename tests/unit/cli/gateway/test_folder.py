@@ -79,6 +79,7 @@ def test_a_gateway_has_every_node_setting_that_does_not_describe_the_nodes_own_p
         "role": "observer",
         "data_dir": "ledger",
         "key_file": "validator.key",
+        "encrypt_key": True,
         "genesis_file": "network.json",
         "checking_processes": 3,
         "listeners": ["https://a.example", "https://b.example"],

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pytest
 
-from consilium.appkit import Request, Response, Routes
+from consilium.appkit import Request, Response, Routes, ledger_decoding
 from consilium.appkit.policy.access import UNLIMITED, Access
 from consilium.applications.recovery.contract import ApproveRecovery
 from consilium.client.documents.package_files import Folder
@@ -32,7 +32,6 @@ from consilium.gateway.oversight import (
     access_tables,
     audit,
     audit_export,
-    decoding,
     explorer,
     feed,
     proposals,
@@ -344,7 +343,7 @@ async def test_each_kind_of_proposal_reaches_the_ledger(database):
         await propose("ChangeResearch", opt_out=True)
         before = settings.current(care.node.executor.store.state)
         (changed,) = (await propose("ChangeSettings", settings={"review_ms": 3_600_000})).fields
-        assert decoding.Field("review_ms", "duration", "3600000") in changed.fields
+        assert ledger_decoding.Field("review_ms", "duration", "3600000") in changed.fields
         after = settings.current(care.node.executor.store.state)
         assert after == msgspec.structs.replace(before, review_ms=3_600_000)
         for invalid in ({"review_ms": 0}, {"second_person": "no"}, {"colour": 1}):
@@ -375,21 +374,21 @@ def test_long_bytes_are_shown_only_if_they_are_text_or_the_hex_limit_is_raised()
         text: bytes = "Größe\n".encode() * 20
         ciphertext: bytes = bytes(range(100))
 
-    assert decoding.fields_of(Content()) == [
-        decoding.Field("text", "text", "Größe\n" * 20),
-        decoding.Field("ciphertext", "bytes", "100"),
+    assert ledger_decoding.fields_of(Content()) == [
+        ledger_decoding.Field("text", "text", "Größe\n" * 20),
+        ledger_decoding.Field("ciphertext", "bytes", "100"),
     ]
-    assert decoding.fields_of(Content(), 1_000)[1].value == bytes(range(100)).hex()
+    assert ledger_decoding.fields_of(Content(), 1_000)[1].value == bytes(range(100)).hex()
 
 
 def test_an_applications_operation_is_decoded():
     raw = codec.encode(ApproveRecovery(bytes(16), b"\1" * 32))
-    assert decoding.decode_body("recovery.approve", raw) == [
-        decoding.Field("patient", "id", "00" * 16),
-        decoding.Field("key", "hex", "01" * 32),
+    assert ledger_decoding.decode_body("recovery.approve", raw) == [
+        ledger_decoding.Field("patient", "id", "00" * 16),
+        ledger_decoding.Field("key", "hex", "01" * 32),
     ]
-    assert decoding.decode_body("recovery.approve", raw + b"\0") is None
-    assert decoding.decode_body("unknown.operation", raw) is None
+    assert ledger_decoding.decode_body("recovery.approve", raw + b"\0") is None
+    assert ledger_decoding.decode_body("unknown.operation", raw) is None
 
 
 def test_an_application_cannot_take_a_built_in_name():

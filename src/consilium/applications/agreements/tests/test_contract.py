@@ -131,7 +131,8 @@ def test_the_contract_reads_no_record_consent_or_patient(world, monkeypatch):
     used = {owners[world.registry.slot_of(key).prefix] for key in read}
     assert {"agreements", "documents", "facts"} <= used
     # Before any contract runs, the registry checks every sender for a death and for limits on its key.
-    sender_checks = {"death", "identity", "managed", "offline_key"}
+    # It also reads the protocol version for the quotas.
+    sender_checks = {"death", "identity", "managed", "offline_key", "rules"}
     assert used - sender_checks <= {"agreements", "documents", "facts", "governance", "quotas"}
 
 

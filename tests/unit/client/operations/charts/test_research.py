@@ -12,7 +12,9 @@ from consilium.client.operations.network.history import accesses_of
 from consilium.client.operations.records.records import general_compartment
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.conditions import Condition
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network
+from consilium.testkit.memory.service import LocalCallRelay
 
 RESEARCH, FOREVER, UNKNOWN = research.RESEARCH, consent.FOREVER, bytes(16)
 
@@ -81,9 +83,16 @@ async def test_filtering_a_research_cohort_logs_the_use_of_included_patients_as_
         assert (patient, logged.recipient, logged.purpose) == (petra, care.north.identity, RESEARCH)
 
 
-async def test_an_institution_without_a_log_needs_a_consent_and_uses_the_access_log():
+async def test_an_institution_without_a_log_needs_a_consent_and_uses_the_access_log(monkeypatch):
     async with network() as care:
-        petra = care.petra.identity
+        petra, ask = care.petra.identity, LocalCallRelay.ask
+
+        async def ask_unless_west(relay, institution, sealed):
+            if institution == care.west.identity:  # West runs neither a node nor a gateway.
+                raise Refused("institutions.unreached")
+            return await ask(relay, institution, sealed)
+
+        monkeypatch.setattr(LocalCallRelay, "ask", ask_unless_west)
         await governance.propose_research(care.north, opt_out=True)
         assert await research.kept_out(care.west, [petra], by_objection=True) == {petra: "no-basis"}
 
