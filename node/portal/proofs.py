@@ -28,7 +28,7 @@ def may_fall_back(credentials: access.Credentials, key: bytes, is_outage: bool, 
     """Return whether a caller gets the Merkle proof if the validators do not sign.
 
     The host's clinicians must always be able to work, and its patients must be able to restrict access in an outage.
-    Anybody else then gets only the network's own entries, because a member can write any other entry where it likes.
+    Anyone else then gets only the network's own entries, because a member can write any other entry where it likes.
     """
     visitor = access.visitor_of(credentials, state)
     if visitor is not None and visitor.is_own_staff:
