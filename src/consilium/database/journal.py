@@ -49,6 +49,8 @@ The row holds the last shipped segment, the number of times that all changes wer
 must report that changes went unrecorded.
 """
 
+REQUEST_TIMEOUT_S: Final = 3.0
+"""How much longer a wait may take if its last request for a round is waiting for the write lock."""
 SHIPPED_TIMEOUT_S: Final = 5.0
 _ROUND_REQUEST: Final = {"source": "round request", "row_key": "", "revision": 1}
 """A change that names no table. It asks the node to ship now, and the node deletes it like any other change."""
@@ -62,11 +64,11 @@ async def wait_until_shipped(database: DatabasePort, timeout_s: float = SHIPPED_
     Call it before acknowledging a change that a restore must never undo. The node then ships without its usual pause.
     Without backups, it returns True immediately.
     """
+    first_round = await database.run(_read_round, database)
+    if first_round is None:
+        return True
     with suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s):  # A request for a round may wait for the write lock.
-            first_round = await database.run(_request_round, database)
-            if first_round is None:
-                return True
+        async with asyncio.timeout(timeout_s + REQUEST_TIMEOUT_S):
             async for _ in Retry(first_s=0.05, max_s=0.25, within_s=timeout_s).schedule():
                 current_round = await database.run(_request_round, database)
                 # The first round may have begun before the change.
@@ -75,9 +77,14 @@ async def wait_until_shipped(database: DatabasePort, timeout_s: float = SHIPPED_
     return False
 
 
+def _read_round(database: DatabasePort) -> int | None:
+    database.prepare(SCHEMA)
+    with database.read() as transaction:
+        return _pending_round(transaction)
+
+
 def _request_round(database: DatabasePort) -> int | None:
     """Ask the node to ship the waiting changes, and return `_pending_round`."""
-    database.prepare(SCHEMA)
     with database.read() as transaction:
         pending_round = _pending_round(transaction)
         if pending_round is None or is_round_requested(transaction):
