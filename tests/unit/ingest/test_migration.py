@@ -119,7 +119,7 @@ def test_the_queue_and_the_message_store_are_migrated(database):
 
     store.finish(b"second")
     assert (store.references_of(b"topic"), store.references_of(b"other")) == ({"Observation/v2-7"}, set())
-    assert [store.is_retracted(f"Observation/v2-{number}") for number in (7, 8, 9)] == [False, True, True]
+    assert [store.has_retracted([f"Observation/v2-{number}"]) for number in (7, 8, 9)] == [False, True, True]
     assert store.traits_of("Patient/v2-1") == TRAITS
     assert plaintext_in(database, [ADA, OLD, TRAITS.salt, b"v2-7"]) == []
 

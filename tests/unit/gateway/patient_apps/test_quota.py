@@ -49,6 +49,7 @@ async def test_records_are_requested_by_id_if_their_compartment_is_too_large_for
 
 async def test_a_full_quota_is_reported_as_a_rate_limit(gateway, monkeypatch):
     tokens = await gateway.tokens()
-    monkeypatch.setattr(quotas, "GUEST_DIVISOR", quotas.DEFAULTS.patient_bytes)
+    for divisor in ("GUEST_DIVISOR", "GUEST_RESERVE_DIVISOR"):
+        monkeypatch.setattr(quotas, divisor, quotas.DEFAULTS.patient_bytes)
     status, outcome = await gateway.request(tokens, f"Patient/{gateway.patient}")
-    assert (status, "used up their quota" in str(outcome)) == (429, True)
+    assert (status, "used up its part" in str(outcome)) == (429, True)

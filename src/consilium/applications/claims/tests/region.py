@@ -31,6 +31,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people import identity
 from consilium.ledger import codec
+from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation, sign_transaction
 from consilium.testkit.contracts import ContractHarness
 from consilium.testkit.memory.chain import wallet_of
@@ -152,6 +153,8 @@ class Region:
         return {"institution": None, "validators": []}
 
     async def ask(self, method: str, *_: Any, **__: Any) -> None:
+        if method == "institutions.ask":  # No member has a node that could keep such a log.
+            raise Refused("institutions.unreached")
         assert method == "letters.leave"
 
     def send(self, who: Wallet, operations: Sequence[Operation]) -> None:
