@@ -17,10 +17,11 @@ import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 import sqlalchemy as sa
 from sqlalchemy.dialects import sqlite
@@ -30,6 +31,9 @@ from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
 from consilium.runtime.files import SECRET_MODE, sync_folder
 from consilium.runtime.logging.throttle import LogThrottle
+
+if TYPE_CHECKING:
+    from consilium.database.postgresql.connections import Connector
 
 LOCK_TIMEOUT_S: Final = 10.0
 BLOCKED_TIMEOUT_S: Final = 0.5
@@ -51,6 +55,7 @@ _POOL: Final = {
     "pool_timeout": LOCK_TIMEOUT_S,
     "pool_use_lifo": True,
 }
+_LOCK_POOL: Final = {**_POOL, "pool_size": 1, "max_overflow": -1}  # Each held lock needs one connection.
 _SQLITE_SETTINGS: Final = (
     "synchronous = FULL",
     "fullfsync = ON",
@@ -294,17 +299,11 @@ class PostgresqlBackend(Backend):
         self._connector = connector = Connector(url, password)
         self._committer = Committer(connector, schema, _ADVISORY_LOCKS[schema])
         self._log_throttle, self._log_lock = LogThrottle(), threading.Lock()
-        engine = sa.create_engine(
-            "postgresql+psycopg://",
-            execution_options={"schema_translate_map": {None: schema}} if schema else {},
-            pool_pre_ping=True,
-            use_native_hstore=False,
-            **_POOL,
-        )
-        sa.event.listen(
-            engine, "do_connect", lambda _dialect, _record, _args, options: connector.connect(**options)
-        )
-        sa.event.listen(engine, "handle_error", _discard_standby_connections)
+        engine = _postgresql_engine(connector, schema, _POOL)
+        # A lock occupies its connection for long, so locks have their own pool and cannot exhaust that of transactions.
+        self._lock_engine = lock_engine = _postgresql_engine(connector, None, _LOCK_POOL)
+        sa.event.listen(engine, "handle_error", partial(_discard_outdated_connections, lock_engine))
+        sa.event.listen(engine, "engine_disposed", lambda _engine: lock_engine.dispose())
         super().__init__(engine, connector.name, self._committer.stop)
         self.schema = schema
         self._begin_write = (
@@ -352,11 +351,11 @@ class PostgresqlBackend(Backend):
 
         lock = SessionLock(self, name)
         with self._engine_errors(), ExitStack() as stack:
-            connection = stack.enter_context(self.engine.connect())
+            stack.callback(_dispose_if_replaced, self._lock_engine, self._lock_engine.pool)
+            connection = stack.enter_context(self._lock_engine.connect())
             if not lock.try_acquire(connection):
                 return None
-            lock.keep_alive(connection)
-            stack.pop_all()
+            lock.keep_alive(connection, stack.pop_all())
         return lock
 
     @contextmanager
@@ -408,12 +407,39 @@ def require_postgresql_driver() -> None:
         ) from None
 
 
-def _discard_standby_connections(context: sa.engine.ExceptionContext) -> None:
-    """Empty the pool if a server refuses writes, because its address may lead to the new primary by now."""
+def _postgresql_engine(
+    connector: Connector, schema: str | None, pool_options: Mapping[str, Any]
+) -> sa.Engine:
+    from consilium.database.postgresql.pool import LingeringPool
+
+    engine = sa.create_engine(
+        "postgresql+psycopg://",
+        execution_options={"schema_translate_map": {None: schema}} if schema else {},
+        poolclass=LingeringPool,
+        pool_pre_ping=True,
+        use_native_hstore=False,
+        **pool_options,
+    )
+    sa.event.listen(
+        engine, "do_connect", lambda _dialect, _record, _args, options: connector.connect(**options)
+    )
+    return engine
+
+
+def _discard_outdated_connections(lock_engine: sa.Engine, context: sa.engine.ExceptionContext) -> None:
+    """Empty both pools if a server is lost or refuses writes, because its address may now lead to a new primary."""
     from consilium.database.postgresql import causes
 
     if causes.sqlstate_of(context.original_exception) == causes.READ_ONLY:
         context.is_disconnect = True
+    if context.is_disconnect:
+        lock_engine.dispose()
+
+
+def _dispose_if_replaced(engine: sa.Engine, pool: sa.Pool) -> None:
+    """Close a connection that has returned to a pool which its engine had already discarded."""
+    if engine.pool is not pool:
+        pool.dispose()
 
 
 def _dispose(

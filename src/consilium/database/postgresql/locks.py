@@ -1,6 +1,6 @@
 """Named locks, which are advisory locks of a session, and the check that fences a commit under a lost one.
 
-The session also locks a random token. A transaction that can take the token knows that the session has ended. Before it
+The session also locks a random token. A transaction that can take the token knows that the lock has ended. Before it
 tries, it takes the name's fence in shared mode, and a new holder must find that fence free. So a commit that has passed
 the check ends before the next holder begins.
 
@@ -12,7 +12,7 @@ from __future__ import annotations
 import secrets
 import threading
 import zlib
-from contextlib import closing, suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 import psycopg
@@ -30,6 +30,10 @@ _FENCES_FIRST: Final = 0x636F6E75_00000000
 _EXPIRE_WHEN_IDLE: Final = (
     f"SELECT set_config('idle_session_timeout', '{HOLDER_TIMEOUT_S}s', false) "
     "WHERE current_setting('idle_session_timeout', true) IS NOT NULL"
+)
+_UNLOCK: Final = (
+    "SELECT pg_advisory_unlock_all(), (SELECT set_config('idle_session_timeout', NULL, false) "
+    "WHERE current_setting('idle_session_timeout', true) IS NOT NULL)"
 )
 
 
@@ -52,7 +56,7 @@ class SessionLock:
         self._released.set()
 
     def try_acquire(self, connection: sa.Connection) -> bool:
-        """Take the lock on a pooled connection, which then leaves the pool. Return False if the lock is held."""
+        """Take the lock on a connection that serves only locks. Return False if the lock is held."""
         try:
             if not connection.exec_driver_sql(f"SELECT pg_try_advisory_lock({self._lock_id})").scalar():
                 return False
@@ -66,19 +70,20 @@ class SessionLock:
             connection.invalidate()  # The session may have the lock, so it must not return to the pool.
             raise
         driver_of(connection).session = None
-        connection.detach()  # Closing it now ends the session, and with it the lock.
         return True
 
-    def keep_alive(self, connection: sa.Connection) -> None:
-        """Send heartbeats in a thread until the lock is released or lost, and then close the connection."""
+    def keep_alive(self, connection: sa.Connection, checkout: ExitStack) -> None:
+        """Send heartbeats in a thread until the lock is released or lost, and then end the connection's `checkout`."""
 
         def run(driver: WatchedConnection) -> None:
-            with suppress(psycopg.Error, sa.exc.SQLAlchemyError), closing(connection):
+            with suppress(psycopg.Error, sa.exc.SQLAlchemyError), checkout:
                 try:
                     while not self._released.wait(HEARTBEAT_S):
                         driver.execute("SELECT 1")
-                except psycopg.Error:
-                    connection.invalidate()
+                    driver.execute(_UNLOCK)
+                except BaseException:
+                    connection.invalidate()  # The session may still have the lock.
+                    raise
 
         threading.Thread(target=run, args=(driver_of(connection),), name="database lock", daemon=True).start()
 
