@@ -11,6 +11,7 @@ from functools import cache
 from secrets import token_bytes
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
+from consilium.applications.devices.database import list_order
 from consilium.applications.devices.database.assignments import (
     Holder,
     identity_of,
@@ -264,10 +265,14 @@ def check_threshold(
 
 
 def due_for_silence_check(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[PatientRef]:
-    """Return the patients whose check for missing data is due."""
-    columns = tables.WATCHES.c
+    """Return the patients whose check for missing data is due. Fewer than `limit` means that there are no more."""
+    columns, row_limit = tables.WATCHES.c, limit
     query = sa.select(columns.patient).where(columns.check_ms <= now_ms).order_by(columns.check_ms)
-    return list(dict.fromkeys(transaction.execute(query.limit(limit)).scalars()))
+    while True:
+        patient_refs = transaction.execute(query.limit(row_limit)).scalars().all()
+        if len(patient_refs) < row_limit or len(set(patient_refs)) >= limit:
+            return list(dict.fromkeys(patient_refs))[:limit]
+        row_limit *= 2  # A patient has a row for each plan.
 
 
 def find_silent(transaction: DatabaseTransaction, now_ms: int) -> tuple[list[PatientRef], list[PatientRef]]:
@@ -463,6 +468,7 @@ def store_alert(transaction: DatabaseTransaction, alert: StoredAlert, sensitivit
     transaction.insert(
         tables.ALERTS, {"number": number, **_columns(transaction, _AlertDetails(alert, sensitivity))}
     )
+    list_order.update_patient(transaction, person_of(transaction, alert.person))
 
 
 def open_alerts(transaction: DatabaseTransaction) -> list[StoredAlert]:
@@ -605,6 +611,8 @@ def _update(
             transaction.execute(
                 tables.ALERTS.update().where(is_alert), _columns(transaction, updated_details)
             )
+            if updated_details.alert.state not in OPEN:
+                list_order.update_patient(transaction, person_of(transaction, alert.person))
 
 
 # --- alerts from other institutions -----------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.applications.devices.contract import MINUTE_MS
+from consilium.applications.devices.database import list_order
 from consilium.applications.devices.database.days import Day, Days, mark_days
 from consilium.applications.devices.database.device_names import label_of, names_of, require_device
 from consilium.applications.devices.database.log import append
@@ -232,6 +233,7 @@ def revoke(transaction: DatabaseTransaction, device_id: int, since_ms: int, now_
     """Revoke a device, so that the readings it sends from `since_ms` are rejected."""
     devices = tables.DEVICES
     transaction.execute(devices.update().where(devices.c.id == device_id).values(revoked_ms=since_ms))
+    list_order.update(transaction, [device_id])
     append(transaction, Revoked(names_of(transaction, device_id), since_ms), None, now_ms)
 
 
@@ -242,10 +244,12 @@ def store_binding(transaction: DatabaseTransaction, device_id: int, binding: Bin
         tables.ASSIGNMENTS, {**key, "until_ms": binding.until_ms, "is_cleared": binding.is_cleared}
     )
     if binding.person == ERASED:
+        list_order.update(transaction, [device_id])
         return None
     patient_ref = register_patient(transaction, binding.person)
     details = transaction.pack(patient_ref, Holder(binding.person, binding.sensitivity))
     transaction.upsert(tables.HOLDERS, {**key, "patient": patient_ref, "details": details})
+    list_order.update(transaction, [device_id])
     reset_silence_checks(transaction, tables.WATCHES.c.patient == patient_ref)
     return patient_ref
 
@@ -298,10 +302,13 @@ def _unassign_readings(
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def device_statuses(transaction: DatabaseTransaction, time_ms: int) -> Sequence[DeviceStatus]:
-    """Return all devices with their patients at `time_ms`, longest silent first."""
+def device_statuses(
+    transaction: DatabaseTransaction, time_ms: int, device_ids: Collection[int] | None = None
+) -> Sequence[DeviceStatus]:
+    """Return the given devices, or else all, with their patients at `time_ms`, longest silent first."""
     statuses = []
-    for rows in transaction.pages(tables.DEVICES):
+    conditions = () if device_ids is None else (tables.DEVICES.c.id.in_(device_ids),)
+    for rows in transaction.pages(tables.DEVICES, *conditions):
         bindings = bindings_by_device(transaction, [row.id for row in rows])
         for row in rows:
             current_bindings = (

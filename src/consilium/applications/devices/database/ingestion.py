@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from consilium.applications.devices.contract import MINUTE_MS
+from consilium.applications.devices.database import list_order
 from consilium.applications.devices.database.alerts import ReadingPosition, check_threshold, rules_by_person
 from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, identity_of
 from consilium.applications.devices.database.days import Day, Days, ReadingFlag, mark_days
@@ -289,6 +290,7 @@ class _Batch:
             for device in self.devices.values()
         ]
         transaction.execute(_update_device(), states)
+        list_order.update(transaction, {device.id for device in self.devices.values()})
         runs = [
             run_row(device.id, *run)
             for device in self.devices.values()

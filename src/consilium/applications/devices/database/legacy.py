@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consilium.appkit import Config
-from consilium.applications.devices.database import alerts, assignments, days, schema
+from consilium.applications.devices.database import alerts, assignments, days, list_order, schema
 from consilium.applications.devices.database.device_names import add_names
 from consilium.applications.devices.database.log import Content, content_row
 from consilium.applications.devices.database.owner import Owner, claim
@@ -82,6 +82,7 @@ def _load_devices(
             for row in map(dict, rows)
         ]
         transaction.insert(schema.DEVICES, new_rows)
+        list_order.update(transaction, [row["id"] for row in new_rows])
     for name, device_id in connection.execute("SELECT name, device FROM called"):
         add_names(transaction, device_id, (name,))
     for device_id, since_ms, patient_number, until_ms, is_cleared, sensitivity in connection.execute(

@@ -5,10 +5,9 @@ Patients with open alerts come first, followed by those whose device has been si
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
-from consilium.applications.devices.database import alerts, assignments
+from consilium.applications.devices.database import assignments, list_order
 from consilium.applications.devices.database.assignments import DeviceStatus
 from consilium.applications.devices.database.days import Days, ReadingFlag, StoredReading, gaps, readings
 from consilium.applications.devices.database.sql import sa, tables
@@ -34,20 +33,36 @@ class Row(NamedTuple):
 
 def rows(transaction: DatabaseTransaction, now_ms: int, silent_ms: int, limit: int) -> tuple[list[Row], int]:
     """Return the first `limit` rows and the total count, for devices that have been silent for at least `silent_ms`."""
-    devices = [
+    settled_ids, settled_count = list_order.first_settled(transaction, now_ms, silent_ms, limit)
+    unsettled_devices = [
         device
-        for device in assignments.device_statuses(transaction, now_ms)
-        if device.person is not None or (device.heard_ms is not None and device.revoked_ms is None)
+        for device in assignments.device_statuses(
+            transaction, now_ms, list_order.unsettled(transaction, now_ms)
+        )
+        if (device.person is not None or (device.heard_ms is not None and device.revoked_ms is None))
+        and (not silent_ms or now_ms - device.quiet_ms >= silent_ms)
     ]
-    devices = [device for device in devices if now_ms - device.quiet_ms >= silent_ms]
-    alert_counts = Counter(alert.person for alert in alerts.open_alerts(transaction))
-    devices.sort(key=lambda device: -alert_counts[device.person or b""])
+    devices = [*assignments.device_statuses(transaction, now_ms, settled_ids), *unsettled_devices]
+    alert_counts = {
+        patient: _alert_count(transaction, patient) for patient in {device.person for device in devices}
+    }
+    devices.sort(key=lambda device: (-alert_counts[device.person], device.quiet_ms, device.name))
     days = Days.of(transaction)
     midnight_ms, _ = days.bounds(days.number(now_ms))
-    return [
-        _row(transaction, device, midnight_ms, alert_counts[device.person or b""])
-        for device in devices[:limit]
-    ], len(devices)
+    first_rows = [
+        _row(transaction, device, midnight_ms, alert_counts[device.person]) for device in devices[:limit]
+    ]
+    return first_rows, settled_count + len(unsettled_devices)
+
+
+def _alert_count(transaction: DatabaseTransaction, patient: bytes | None) -> int:
+    if patient is None:
+        return 0
+    return int(
+        transaction.execute(
+            list_order.open_alert_count(assignments.person_of(transaction, patient))
+        ).scalar_one()
+    )
 
 
 def _row(transaction: DatabaseTransaction, status: DeviceStatus, midnight_ms: int, open_alerts: int) -> Row:

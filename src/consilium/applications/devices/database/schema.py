@@ -7,6 +7,7 @@ lookup columns only as keyed hashes. Times and sequence numbers are not encrypte
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 import sqlalchemy as sa
@@ -92,6 +93,18 @@ HOLDERS: Final = SCHEMA.table(
     _bytes("details"),
 )
 """The patient and the sensitivity category of each assignment."""
+
+LIST_ORDER: Final = SCHEMA.table(
+    "list_order",
+    _number("device", primary_key=True),
+    _number("alert_rank"),
+    _number("quiet_ms", nullable=True),
+    _number("settled_ms", index=True),
+    _partial_index("list_order_listed", "quiet_ms IS NOT NULL", "alert_rank", "quiet_ms", "device"),
+    cache="A restore computes the rows from the devices, their assignments and the open alerts.",
+    unowned=_DEVICE,
+)
+"""Each device's position in the device list, which `list_order` maintains."""
 
 RUNS: Final = SCHEMA.table(
     "runs",
@@ -238,6 +251,7 @@ SKIPPED_ALERT_NUMBERS: Final = 1_000_000
 @SCHEMA.after_restore
 def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
     transaction.next_number("devices.alerts", SKIPPED_ALERT_NUMBERS)
+    import_module(f"{__package__}.list_order").rebuild(transaction)
     if was_replayed or transaction.execute(sa.select(DEVICES.c.id).limit(1)).first() is None:
         return []
     return [
@@ -251,3 +265,15 @@ def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
 def _schedule_silence_checks(operations: Operations, transaction: DatabaseTransaction) -> None:
     operations.add_column(WATCHES.name, _number("check_ms", server_default="0"))
     transaction.rebuild_indexes(WATCHES, "check_ms")
+
+
+@SCHEMA.migration
+def _order_the_device_list(operations: Operations, transaction: DatabaseTransaction) -> None:
+    LIST_ORDER.create(transaction.connection, checkfirst=True)
+    import_module(f"{__package__}.list_order").rebuild(transaction)
+
+
+@SCHEMA.before_erasure
+def _reorder_without_patient(transaction: DatabaseTransaction, patient: bytes) -> None:
+    patient_ref = transaction.database.patient_ref(patient)
+    import_module(f"{__package__}.list_order").update_patient(transaction, patient_ref, is_erased=True)

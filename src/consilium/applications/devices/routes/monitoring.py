@@ -65,7 +65,8 @@ async def start_monitoring(context: JobContext) -> Monitoring:
 async def work(context: JobContext) -> None:
     """Submit new alerts immediately, and once a minute anchor the readings and write the due daily records.
 
-    The job does nothing until the devices application has been used over HTTP.
+    A round does a limited part of the due work, and the next round continues it. The job does nothing until the
+    devices application has been used over HTTP.
     """
     state, database = context.state, await _open_database(context)
     if "minute" not in state:
@@ -76,6 +77,10 @@ async def work(context: JobContext) -> None:
         ).gateway.begin()  # The ledger shows the minutes since the last run as missing.
         state["minute"] = 0
     gateway, state["settings"] = (await start_monitoring(context)).gateway, context.settings
-    if (minute := gateway.minute) != state["minute"] or await gateway.has_pending_alerts():
+    if (
+        (minute := gateway.minute) != state["minute"]
+        or gateway.has_backlog
+        or await gateway.has_pending_alerts()
+    ):
         await gateway.tick(job_items=JobItems(context, "devices.gateway"))
         state["minute"] = minute

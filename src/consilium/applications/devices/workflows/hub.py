@@ -48,7 +48,6 @@ if TYPE_CHECKING:
 
 SILENCE_MINUTES: Final = 5
 """The interval between checks for silent devices."""
-SINGLE_CHECKS_MAX: Final = 100_000
 ALERTS_AT_ONCE: Final = 256
 ALERT_RETRY_S_MAX: Final = 10.0
 ERASURE_CHECK_TIMEOUT_S: Final = 5.0
@@ -88,7 +87,9 @@ class Gateway:
         self._owner = owner
         self._recorder = recorder
         self._retention = retention
-        self._silence_check_minute = 0
+        self._silence_check_ms = 0
+        """When the latest search for silent devices began. Its later rounds check the patients who were due then."""
+        self._has_due_checks = self._has_due_days = False
         self._offline_until_ms = 0
 
     @property
@@ -100,6 +101,11 @@ class Gateway:
     def minute(self) -> int:
         """The current minute, counted from 1970."""
         return self.now_ms // MINUTE_MS
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the last `tick` in a job has left work for the next one, which should not wait for a minute."""
+        return self._has_due_checks or self._has_due_days
 
     async def time_ms(self) -> int:
         """Return the current time, capped at one minute after the latest block.
@@ -162,7 +168,8 @@ class Gateway:
         """Raise alerts, anchor completed minutes, write due daily records and prune old data.
 
         With `is_last`, the current minute is anchored too. Raises Refused if the network is unreachable or a clock
-        is wrong. With `job_items`, an alert or a day that fails is stored, and the result lists no daily records.
+        is wrong. With `job_items`, it checks one page of patients and records one page of days (see `has_backlog`). An
+        alert or a day that fails is then stored, and the result lists no daily records.
         """
         async with self._database.exclusive():
             alert_count = await self.submit_alerts(job_items)
@@ -170,7 +177,7 @@ class Gateway:
             root_count = await self.anchor(now_ms // MINUTE_MS + is_last)
             daily_records: Sequence[DailyRecordResult] = ()
             if self._recorder is not None and job_items is not None:
-                await record_in_job(
+                self._has_due_days = await record_in_job(
                     self._recorder, self._database, self._owner, now_ms, job_items.part("days")
                 )
             elif self._recorder is not None:
@@ -220,13 +227,18 @@ class Gateway:
 
     async def submit_alerts(self, job_items: JobItems | None = None) -> int:
         """Check for silent devices, submit pending alerts to the ledger and return how many were submitted."""
-        if self.minute >= self._silence_check_minute + SILENCE_MINUTES:
-            now_ms = await self.time_ms()
-            self._silence_check_minute = now_ms // MINUTE_MS
-            if job_items is None:
-                await self._check_missing_data(now_ms)
-            else:
-                await self._check_missing_data_in_job(now_ms, job_items.part("silence"))
+        if is_due := self.minute >= self._silence_check_ms // MINUTE_MS + SILENCE_MINUTES:
+            self._silence_check_ms = await self.time_ms()
+        if job_items is None:
+            while is_due:
+                is_due = await self._check_missing_data(self._silence_check_ms)
+        elif is_due or self._has_due_checks:
+            self._has_due_checks = (
+                False  # A check that raises an error must not hold up the next round's alerts.
+            )
+            self._has_due_checks = await self._check_missing_data_in_job(
+                self._silence_check_ms, job_items.part("silence")
+            )
         due_alerts = await self._database.ask(alerts.due)
         plan_ids_by_name = (
             {plan.name: plan.id for plan in await self._database.ask(alerts.plans)} if due_alerts else {}
@@ -251,27 +263,24 @@ class Gateway:
             )
         return sum(outcomes)
 
-    async def _check_missing_data(self, now_ms: int) -> None:
-        """Create alerts for devices that have stopped sending. Only the patients whose check is due are read."""
-        while True:
-            due_patients, silent_patients = await self._database.ask(
-                partial(alerts.find_silent, now_ms=now_ms)
+    async def _check_missing_data(self, now_ms: int) -> bool:
+        """Create alerts for the silent devices of one page of due patients, and return whether more may be due."""
+        due_patients, silent_patients = await self._database.ask(partial(alerts.find_silent, now_ms=now_ms))
+        if silent_patients:
+            await self._check_erasures(
+                await self._database.ask(partial(identities_of, patient_refs=silent_patients))
             )
-            if not due_patients:
-                return
-            if silent_patients:
-                await self._check_erasures(
-                    await self._database.ask(partial(identities_of, patient_refs=silent_patients))
-                )
-                await self._database.change(
-                    partial(alerts.check_missing_data, patient_refs=silent_patients, now_ms=now_ms)
-                )
+            await self._database.change(
+                partial(alerts.check_missing_data, patient_refs=silent_patients, now_ms=now_ms)
+            )
+        if due_patients:
             await self._database.change(
                 partial(alerts.schedule_silence_checks, patient_refs=due_patients, now_ms=now_ms)
             )
+        return len(due_patients) >= alerts.PATIENTS_PER_PAGE
 
-    async def _check_missing_data_in_job(self, now_ms: int, job_items: JobItems) -> None:
-        """Check whole pages of patients. If a page fails, check the remaining patients one at a time."""
+    async def _check_missing_data_in_job(self, now_ms: int, job_items: JobItems) -> bool:
+        """Act as `_check_missing_data`. If the page fails, check its patients one at a time."""
 
         async def check(patient_ref: PatientRef) -> None:
             await self._check_erasures(
@@ -281,13 +290,19 @@ class Gateway:
                 await self._database.change(partial(step, patient_refs=[patient_ref], now_ms=now_ms))
 
         with suppress(Exception):  # The check of a single patient meets the error again, and stores it.
-            await self._check_missing_data(now_ms)
+            if await self._check_missing_data(now_ms):
+                return True
+        limit = await job_items.page_size(alerts.PATIENTS_PER_PAGE)
         remaining = await self._database.ask(
-            partial(alerts.due_for_silence_check, now_ms=now_ms, limit=SINGLE_CHECKS_MAX)
+            partial(alerts.due_for_silence_check, now_ms=now_ms, limit=limit)
         )
         await job_items.for_each(
-            remaining, check, lambda patient_ref: ItemId(patient_ref, patient_ref=patient_ref)
+            remaining,
+            check,
+            lambda patient_ref: ItemId(patient_ref, patient_ref=patient_ref),
+            is_complete=len(remaining) < limit,
         )
+        return len(remaining) >= limit
 
     async def _submit_alert(self, alert: alerts.StoredAlert, plan_id: bytes) -> bool:
         """Submit one alert and return whether it is now on the ledger."""

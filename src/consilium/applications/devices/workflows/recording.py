@@ -45,6 +45,8 @@ if TYPE_CHECKING:
 
 CONCURRENT_DAYS: Final = 32
 """The number of days that are recorded concurrently."""
+DAYS_PER_ROUND_MAX: Final = 256
+"""The number of days that one round of the job records, so that new alerts do not wait for a whole night's records."""
 RETRY_DELAY_MS: Final = 6 * 60 * 60 * 1000
 """The delay before retrying a day that the ledger rejected."""
 DAY_TIMEOUT_S: Final = 300.0
@@ -95,8 +97,11 @@ async def record_due(
 
 async def record_in_job(
     session: Session, database: DeviceDatabase, owner: Owner, now_ms: int, job_items: JobItems
-) -> None:
-    """Do the work of `record_due` in a background job. A day that fails stays due until the job retries it."""
+) -> bool:
+    """Do a part of the work of `record_due` in a background job, and return whether more days may be due.
+
+    A day that fails stays due until the job retries it.
+    """
     batching_session = _batching(session)
 
     async def record(day: Day) -> None:
@@ -106,28 +111,25 @@ async def record_in_job(
             if day_result.record is None and day_result.refusal is not None:
                 raise day_result.refusal
 
-    success_count = CONCURRENT_DAYS
-    while success_count >= CONCURRENT_DAYS:
-        pending_days, limit = (
-            dict(await database.ask(_pending_days)),
-            await job_items.page_size(CONCURRENT_DAYS),
-        )
-        due_days = await database.ask(partial(_due_days, now_ms=now_ms, limit=limit))
-        success_count = await job_items.for_each(
-            [*pending_days, *due_days],
-            lambda day: _unless_erased(record(day)),
-            lambda day: ItemId(
-                day.person + f" {day.number} {day.sensitivity}".encode(), patient_ref=day.person
-            ),
-            is_complete=len(due_days) < limit,
-            items_at_once=CONCURRENT_DAYS,
-            timeout_s=DAY_TIMEOUT_S,
-            retry=lambda error: Retry(
-                first_s=RETRY_DELAY_MS / 1_000 if isinstance(error, RefusedByLedger) else 1
-            ),
-            # The ledger may reject a day for ever. Its readings stay, and a later one makes the day due again.
-            discard=lambda day: database.change(partial(_update_day, day=day, due_ms=None)),
-        )
+    pending_days, limit = (
+        dict(await database.ask(_pending_days)),
+        await job_items.page_size(DAYS_PER_ROUND_MAX),
+    )
+    due_days = await database.ask(partial(_due_days, now_ms=now_ms, limit=limit))
+    await job_items.for_each(
+        [*pending_days, *due_days],
+        lambda day: _unless_erased(record(day)),
+        lambda day: ItemId(day.person + f" {day.number} {day.sensitivity}".encode(), patient_ref=day.person),
+        is_complete=len(due_days) < limit,
+        items_at_once=CONCURRENT_DAYS,
+        timeout_s=DAY_TIMEOUT_S,
+        retry=lambda error: Retry(
+            first_s=RETRY_DELAY_MS / 1_000 if isinstance(error, RefusedByLedger) else 1
+        ),
+        # The ledger may reject a day for ever. Its readings stay, and a later one makes the day due again.
+        discard=lambda day: database.change(partial(_update_day, day=day, due_ms=None)),
+    )
+    return len(due_days) >= limit
 
 
 def _batching(session: Session) -> Session:
