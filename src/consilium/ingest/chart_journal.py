@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from itertools import chain, compress
 from typing import Final
 
@@ -32,6 +33,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import lost_records
 from consilium.ingest.matching.reconciliation import reconcile
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.matching.related_records import PATIENTS, RelatedRecords
 from consilium.ingest.outside_visits import attest_visit
 from consilium.ingest.payloads import Prepared
 from consilium.ingest.review.unresolved import hold_late_preliminaries, hold_unresolved
@@ -109,9 +111,19 @@ class ChartJournal:
         return corrected_count
 
     def birth_date(self, patient: bytes) -> str | None:
-        """Return `index(patient).birth_date` from the chart's summary, or None if that cannot tell. This blocks."""
+        """Return `index(patient).birth_date`, or None if the chart has no summary with marks. This blocks."""
         summary = self._journal.summary(patient)
-        return None if summary is None or len(summary.birth_dates) > 1 else "".join(summary.birth_dates)
+        if summary is None or not summary.has_marks:
+            return None
+        if len(summary.birth_dates) <= 1:
+            return "".join(summary.birth_dates)
+        related = self.related(patient)
+        related.extend([PATIENTS])
+        return related.index().birth_date
+
+    def related(self, patient: bytes) -> RelatedRecords:
+        """Return an empty selection of the records in a chart for which `birth_date` succeeds."""
+        return RelatedRecords(partial(self._journal.rows_with, patient))
 
     def may_have(self, patient: bytes, fingerprints: Sequence[RecordFingerprint]) -> bool:
         """Return whether a chart for which `birth_date` succeeds may have one of these resources. This blocks."""

@@ -185,16 +185,21 @@ class ImportDriver:
         prepared: Prepared | None,
     ) -> tuple[Prepared, DeduplicationResult]:
         """Classify a bundle unless it is `prepared`, and compare it with the chart. This blocks. The chart's index
-        stays in memory only during this call. It is not loaded if its summary shows that all resources are new.
+        stays in memory only during this call. It is not loaded if its summary shows that all resources are new, and
+        HL7 v2 messages load only their related records.
         """
-        journal = self._journal
-        birth_date = (
-            journal.birth_date(job.patient) if journal and not prepared and _only_creates(job) else None
-        )
-        if journal and birth_date is not None:
-            prepared = job.classify(birth_date)
-            changes = self._deduplicate(job, prepared, RecordIndex(), lost_ids, contents)
-            if are_independent(changes, prepared) and not journal.may_have(job.patient, changes.fingerprints):
+        journal, has_keys = self._journal, _has_only_senders_keys(job)
+        may_skip_index = has_keys or (not prepared and _only_creates(job))
+        if journal and may_skip_index and (birth_date := journal.birth_date(job.patient)) is not None:
+            prepared = prepared or job.classify(birth_date)
+            compare = partial(self._deduplicate, job, prepared, lost_ids=lost_ids, contents=contents)
+            if has_keys:
+                deletions = job.run.deletions if job.run else ()
+                if (changes := journal.related(job.patient).compare(compare, deletions)) is not None:
+                    return prepared, changes
+            elif are_independent(changes := compare(RecordIndex()), prepared) and not journal.may_have(
+                job.patient, changes.fingerprints
+            ):
                 return prepared, changes
         index = journal.index(job.patient) if journal else RecordIndex(job.existing_records)
         prepared = prepared or job.classify(index.birth_date)
@@ -300,6 +305,22 @@ def _only_creates(job: ChartImport) -> bool:
     if job.run is None or job.run.deletions or job.run.recorded:
         return False
     return are_plain(job.bundle.entries)
+
+
+def _has_only_senders_keys(job: ChartImport) -> bool:
+    """Return whether a job is the first attempt at a queued run of HL7 v2 messages, whose keys find related records."""
+    return (
+        job.run is not None
+        and not job.run.recorded
+        and all(deletion.version for deletion in job.run.deletions)
+        and all(
+            entry.version
+            and entry.version.key
+            and (entry.version.group or entry.resource_type != "Observation")
+            and not (entry.condition and entry.condition.needs_journal)
+            for entry in job.bundle.entries
+        )
+    )
 
 
 def are_plain(entries: Iterable[Entry]) -> bool:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+
+from consilium.ingest.driver import ImportDriver
+from consilium.ingest.matching.related_records import RelatedRecords
 
 PATIENT_URL = "urn:uuid:0c2a51d6-5a1f-4a55-9d0e-7a3a6f0e1d01"
 
@@ -49,6 +52,26 @@ def bundle_of(patient: dict[str, Any]) -> Callable[..., dict[str, Any]]:
         return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
 
     return build
+
+
+@pytest.fixture(autouse=True)
+def related_records_suffice(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Repeat each comparison with related records against the whole chart, and require the same changes."""
+    compare, differences = RelatedRecords.compare, []
+
+    def compare_twice(related: RelatedRecords, compare_with: Any, deletions: Any) -> Any:
+        driver: ImportDriver = compare_with.func.__self__
+        job, changes = compare_with.args[0], compare(related, compare_with, deletions)
+        # Without a seed, each comparison assigns other ids.
+        if changes is not None and job.run.seed:
+            expected_changes = compare_with(driver._journal.index(job.patient))
+            if changes != expected_changes:
+                differences.append((changes, expected_changes))
+        return changes
+
+    monkeypatch.setattr(RelatedRecords, "compare", compare_twice)
+    yield
+    assert not differences
 
 
 @pytest.fixture

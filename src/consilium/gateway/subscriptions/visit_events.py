@@ -154,7 +154,7 @@ class VisitEvents(Records):
 
         A record's type is encrypted, so only a logged read reveals that of another institution's record.
         """
-        fingerprints = self._journal.recorded_by_bundle(patient, [bundle_id]).get(bundle_id, ())
+        fingerprints = self._journal.recorded_in(patient, bundle_id)
         return {
             fingerprint.record
             for fingerprint in fingerprints

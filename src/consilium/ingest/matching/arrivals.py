@@ -139,6 +139,7 @@ def conversion_pairs(index: RecordIndex, arrivals: Sequence[Arrival]) -> dict[in
     }
     if not unknown_by_position:
         return {}
+    index.seek(key for new in unknown_by_position.values() for key in (new.essence, *new.identifiers[::2]))
     claimed_ids = set(map(id, versions_by_position))
     return pair_conversions(
         unknown_by_position,

@@ -59,6 +59,7 @@ from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_deleted_by, is_late_preliminary, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
 from consilium.ingest.matching.registrations import changes_identity, is_report, with_identity_of
+from consilium.ingest.matching.related_records import sought_keys
 from consilium.ingest.matching.relinking import relinked, renamed
 from consilium.ingest.matching.report_results import listed_results, with_results
 from consilium.ingest.matching.reused_urns import UrnEntry, new_urns
@@ -148,6 +149,7 @@ class RecordDeduplicator:
                 [arrival.new for arrival in arrivals],
             )
             return changes
+        self._index.seek(sought_keys(self._fingerprinter, arrivals, deletions))
         if any(arrival.condition.unless or arrival.condition.instead for arrival in arrivals):
             for versions in self._index.resources:
                 self._index_identifiers(versions)

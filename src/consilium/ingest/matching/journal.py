@@ -72,6 +72,9 @@ _FINISHED_FINGERPRINTS, _FINISHED_CORRECTIONS = (
     for column in (FINGERPRINTS.c.fingerprints, CORRECTIONS.c.ids)
 )
 _FINISHED_BUNDLES: Final = _FINISHED_FINGERPRINTS.add_columns(FINGERPRINTS.c.bundle)
+_FINISHED_ROWS: Final = _FINISHED_FINGERPRINTS.add_columns(FINGERPRINTS.c.position).where(
+    FINGERPRINTS.c.position.in_(sa.bindparam("some", expanding=True, type_=sa.BigInteger))
+)
 _BUNDLE_FINGERPRINTS: Final = sa.select(FINGERPRINTS.c.fingerprints).where(
     FINGERPRINTS.c.patient == _PATIENT, FINGERPRINTS.c.bundle == sa.bindparam("bundle_key")
 )
@@ -444,6 +447,23 @@ class IntakeJournal:
             packed_lists = transaction.execute(_BUNDLE_FINGERPRINTS, values).scalars().all()
             bundles = [transaction.unpack(packed, list[RecordFingerprint]) for packed in packed_lists]
         return [fingerprint for bundle in bundles for fingerprint in bundle]
+
+    def rows_with(
+        self, identity: bytes, keys: Collection[bytes], skipped_positions: Collection[int]
+    ) -> dict[int, list[RecordFingerprint]]:
+        """Return the rows of `recorded` that have one of these keys, by position. The chart must have its marks."""
+        patient_ref = self.database.patient_ref(identity)
+        with self.database.read() as transaction:
+            all_positions = set(chart_summaries.positions_of(transaction, patient_ref, keys))
+            positions = sorted(all_positions.difference(skipped_positions))
+            return {
+                row.position: transaction.unpack(row.fingerprints, list[RecordFingerprint])
+                for start in range(0, len(positions), NAMES_PER_STATEMENT)
+                for row in transaction.execute(
+                    _FINISHED_ROWS,
+                    {"of": patient_ref, "some": positions[start : start + NAMES_PER_STATEMENT]},
+                ).all()
+            }
 
     def patient_records(self, identity: bytes) -> set[bytes]:
         """Return the ids of an account's Patient versions. The chart's summary saves reading every fingerprint."""

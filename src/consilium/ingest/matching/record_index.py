@@ -38,6 +38,9 @@ class RecordIndex:
                 return self._versions[lookup_key]
         return []
 
+    def seek(self, lookup_keys: Iterable[bytes]) -> None:
+        """Announce a scan of `resources` for these keys. Only an index of part of a chart needs to know them."""
+
     def add(self, fingerprint: RecordFingerprint, versions: Versions | None = None) -> None:
         """Add a fingerprint to a resource's list of versions. If the caller passes no list, the index looks it up."""
         if not fingerprint.name:

@@ -68,9 +68,10 @@ MARKS: Final = SCHEMA.table(
     "marks",
     patient_column(primary_key=True),
     sa.Column("mark", sa.LargeBinary, primary_key=True),
+    sa.Column("position", sa.BigInteger, primary_key=True),
     short_lived="A chart's next import rebuilds its marks from the fingerprints.",
 )
-"""The keyed hashes of the names, contents and URNs in each chart's fingerprints."""
+"""The keyed hashes of the keys, contents and URNs in each row of FINGERPRINTS, with the position of that row."""
 MARKS.dialect_options["sqlite"]["with_rowid"] = False
 CORRECTIONS: Final = SCHEMA.table(
     "corrections",
@@ -195,6 +196,13 @@ def _add_dependencies(operations: Operations, transaction: DatabaseTransaction) 
 @SCHEMA.migration
 def _add_unread_files(operations: Operations, transaction: DatabaseTransaction) -> None:
     UNREAD_FILES.create(transaction.connection, checkfirst=True)
+
+
+@SCHEMA.migration
+def _add_positions_to_marks(operations: Operations, transaction: DatabaseTransaction) -> None:
+    """Empty the marks. Each chart's next import rebuilds them, because its summary lacks `has_marks`."""
+    MARKS.drop(transaction.connection, checkfirst=True)
+    MARKS.create(transaction.connection)
 
 
 @SCHEMA.after_restore

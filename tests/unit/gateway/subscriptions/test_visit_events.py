@@ -143,7 +143,7 @@ async def test_a_subscriber_hears_of_current_members_until_they_stop_the_followi
         lists.save("Group", "ward", group(other, PATIENT))
         with monkeypatch.context() as patch:
             result = SimpleNamespace(record=bytes([1]) * 16, kind="Observation")
-            patch.setattr(IntakeJournal, "recorded_by_bundle", lambda _, patient, ids: {ids[0]: [result]})
+            patch.setattr(IntakeJournal, "recorded_in", lambda _, patient, bundle_id: [result])
             assert not await notified_of({"resourceType": "Observation", "status": "final"})
         assert PATIENT not in opened_patients
         assert await notified_of(ADMITTED)

@@ -90,9 +90,15 @@ def test_a_summary_finds_names_contents_and_urns(journal):
 
 def test_a_summary_notices_a_changed_birth_date_and_forgotten_records(journal):
     journal.note_recorded(ACCOUNT, b"", [fingerprint(1, kind="Patient", birth_date="2012")], {}, "7.0")
-    assert journal.summary(ACCOUNT) == (1, ("2012",), "7.0", (fingerprint(1).record,))
+    assert journal.summary(ACCOUNT) == (1, ("2012",), "7.0", (fingerprint(1).record,), True)
     journal.note_recorded(ACCOUNT, b"", [fingerprint(2, kind="Patient")], {})
-    assert journal.summary(ACCOUNT) == (2, ("2012", ""), "", (fingerprint(1).record, fingerprint(2).record))
+    assert journal.summary(ACCOUNT) == (
+        2,
+        ("2012", ""),
+        "",
+        (fingerprint(1).record, fingerprint(2).record),
+        True,
+    )
     journal.forget(ACCOUNT, [fingerprint(2).record])
     assert journal.summary(ACCOUNT) is None
 
@@ -117,10 +123,10 @@ def test_version_4_of_the_store_migrates_and_still_finds_a_patient_record(tmp_pa
             transaction.execute(STORES.update().where(STORES.c.name == "intake").values(version=4))
     with open_database(config, wallet) as database:
         journal = IntakeJournal(database)
-        assert journal.summary(ACCOUNT) == (1, ("",), "7.0", None)
+        assert journal.summary(ACCOUNT) == (1, ("",), "7.0", None, False)
         assert journal.patient_records(ACCOUNT) == {fingerprint(1).record}
         with database.read() as transaction:
-            assert transaction.execute(STORES.select().where(STORES.c.name == "intake")).one().version == 9
+            assert transaction.execute(STORES.select().where(STORES.c.name == "intake")).one().version == 10
 
 
 def test_the_first_import_after_the_migration_summarises_the_whole_chart(tmp_path):
@@ -141,7 +147,7 @@ def test_the_first_import_after_the_migration_summarises_the_whole_chart(tmp_pat
         journal = IntakeJournal(database)
         assert journal.summary(ACCOUNT) is None
         journal.note_recorded(ACCOUNT, b"", [fingerprint(2)], {})
-        assert journal.summary(ACCOUNT) == (2, ("2012",), "", (fingerprint(1).record,))
+        assert journal.summary(ACCOUNT) == (2, ("2012",), "", (fingerprint(1).record,), True)
         assert journal.may_have(ACCOUNT, [fingerprint(1)])
         with database.read() as transaction:
             query = journal_module._UNSETTLED.compile(dialect=transaction.connection.dialect)
